@@ -19,6 +19,7 @@ from consensus.model.image import ImageFound
 from consensus.model.published_port import PublishedPort
 from runtime import labels
 from runtime.adoption.inspection import list_attachments, list_configured_words, map_networks
+from runtime.adoption.moved_sources import list_moved_sources
 from runtime.container_access import EngineRefusal, EngineTrouble, LayerData
 from runtime.engine.base import ContainerSetup, ContainerState, Engine, Inspection, Mount
 from runtime.engine.errors import ContainerNotFound, EngineError, ImageNotFound
@@ -85,6 +86,7 @@ class ProjectSurvey(Struct, frozen=True, kw_only=True):
         inspections: of `containers`, by ID. A node of version 0.7 sends none.
         places: the paths without symbolic links, by mounted path, volume name and project directory.
         layer_data: by ID, the data outside the mounts of `containers`. A container whose scan failed is missing.
+        moved_sources: by ID, the paths that running `containers` write to, but that no longer lead to those files.
     """
 
     containers: list[ProjectContainer]
@@ -95,6 +97,7 @@ class ProjectSurvey(Struct, frozen=True, kw_only=True):
     inspections: dict[str, Inspection] = {}
     places: dict[str, str] = {}
     layer_data: dict[str, list[LayerData]] = {}
+    moved_sources: dict[str, list[str]] = {}
 
     def locate(self, source: str) -> str:
         """Return where the files of a mounted path or volume are."""
@@ -255,6 +258,14 @@ class ProjectSurveyor:
             inspections=inspections,
             places=places,
             layer_data=await self._scan_layers(containers),
+            moved_sources=await trio.to_thread.run_sync(
+                lambda: {
+                    each.engine_id: list_moved_sources(each.mounts, inspections[each.engine_id])
+                    for each in containers
+                    if each.is_running
+                },
+                abandon_on_cancel=True,
+            ),
         )
 
     async def _scan_layers(self, containers: Sequence[ProjectContainer]) -> dict[str, list[LayerData]]:

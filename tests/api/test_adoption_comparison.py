@@ -115,6 +115,13 @@ def test_each_compared_field_yields_a_difference_without_its_value():
         assert (bool(text), "secret" in text, "hunter2" in text) == (True, False, False), path
 
 
+def test_a_container_in_the_network_of_another_has_no_ports_or_hostname_to_compare():
+    document = read_inspection()
+    document["HostConfig"] |= {"NetworkMode": "container:vpn", "PortBindings": {}}
+    document["Config"]["Hostname"] = "vpn"
+    assert compare(document) == []
+
+
 def test_variables_are_listed_by_name():
     assert compare(read_inspection(), environment={"DEBUG": "1", "PATH": "/usr/bin"}) == [
         "changed variables: PATH",
@@ -167,6 +174,8 @@ def test_a_built_image_replaces_the_running_one():
         (["/srv/web/data", "/srv/web/data/other:ro"], "/srv/web/data/inner", 2),
         (["/srv/web/data", "/srv:ro"], "/elsewhere", 2),
         (["/srv/data"], "/elsewhere", 0),
+        (["/srv/web/data", "/link:ro"], "/elsewhere", 2),
+        (["/srv/web/data:ro", "/link:ro"], "/elsewhere", 0),
     ],
 )
 def test_folders_that_another_container_sees_are_shared(own, other, shared):

@@ -102,6 +102,13 @@ async def test_data_without_one_clear_source_is_refused(world, containers, more,
     assert (status, message in error["message"], len(world.fsm.state.volumes)) == (400, True, 0), error
 
 
+async def test_a_refused_file_is_not_compared_with_the_project(world):
+    volumes = {"data": {"driver_opts": {"type": "none", "o": "bind", "device": "./data"}}}
+    containers = [make_container("web", "shop_data:/data")]
+    status, error = await adopt(world, containers, {"web": make_service("data:/data")}, volumes)
+    assert (status, "absolute path" in error["message"], "compose up" in error["message"]) == (400, True, False), error
+
+
 @pytest.mark.parametrize("level", [ADOPTIONS - 1])
 async def test_all_nodes_must_be_upgraded(world: World):
     status, error = await adopt(world, [make_container("web")], {"web": make_service()}, {})

@@ -167,3 +167,27 @@ def test_what_runs_is_kept_although_the_files_and_the_tags_have_changed(server):
     server.check(*sites)
     server.run("stack", "restart", "drift")
     server.check(*sites)
+
+
+def test_a_folder_is_followed_through_links_and_not_after_a_move(server):
+    (folder := server.folder / "paths").mkdir()
+    for each in (server.folder / "disk", folder / "plain", folder / "moved"):
+        each.mkdir()
+    (folder / "linked").symlink_to(server.folder / "disk")
+    services = {
+        "linked": make_service(STORE, volumes=["./linked:/data"], ports=["8097:80"]),
+        "plain": make_service(STORE, volumes=["./plain:/data"], ports=["8098:80"]),
+        "moved": make_service(STORE, volumes=["./moved:/data"]),
+        "reader": make_service(STORE, volumes=[f"{server.folder}/disk:/linked:ro", f"{folder}/plain:/plain:ro"]),
+    }
+    server.up("paths", services)
+    (folder / "moved").rename(folder / "elsewhere")
+    (folder / "moved").mkdir()
+    assert "moved was moved or replaced after paths-moved-1" in server.stack("paths", "deploy", "--adopt", status=2)
+    server.compose("paths", "restart", "moved")
+    with server.keep_posting(["8097", "8098"]):
+        server.stack("paths", "deploy", "--adopt")
+    server.check("8097", "8098")
+    for site, place in (("8097", "/linked"), ("8098", "/plain")):
+        posts = (server.locate(server.find_replica("paths/reader"), place) / "posts").read_text().split()
+        assert set(server.acknowledged[site]) <= set(posts)

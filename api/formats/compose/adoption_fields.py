@@ -127,17 +127,22 @@ def _compare_health(value: Any, pair: Pair) -> Iterator[str]:
         yield "`healthcheck` differs"
 
 
+def _has_own_network(pair: Pair) -> bool:
+    """Return whether the hostname and the ports of the successor's app are those of this container."""
+    mode = get_field(pair.old.container, "HostConfig.NetworkMode") or ""
+    return not mode.startswith("container:") and pair.new.workload.network_mode != "host"
+
+
 def _compare_hostname(value: Any, pair: Pair) -> Iterator[str]:
     """The default hostname is preserved; see `list_hostnames`."""
     spec, is_default = pair.new.workload, value == pair.old.container.get("Id", "")[:12]
-    has_own_network = not pair.new.name and spec.network_mode != "host"
-    if has_own_network and (None if is_default else value or None) != spec.hostname:
+    if _has_own_network(pair) and (None if is_default else value or None) != spec.hostname:
         yield "`hostname` differs"
 
 
 def _compare_ports(value: Any, pair: Pair) -> Iterator[str]:
     spec = pair.new.workload
-    if pair.new.name or spec.network_mode == "host":
+    if not _has_own_network(pair):
         return
 
     def describe(address: str | None, published: object, target: str) -> str:

@@ -80,7 +80,7 @@ def plan_copies(
         planner.add_container(container, successors.get(container.service.lower()), slot)
     planner.add_folders_by_source()
     planner.add_unmounted_volumes()
-    notes = [*planner.notes, *planner.note_lost_data(), *planner.note_shared_volumes()]
+    notes = [*planner.notes, *planner.note_lost_data(), *planner.note_shared_volumes(), *_note_moved(survey)]
     wanted = replace(
         wanted,
         volumes=planner.volumes,
@@ -89,6 +89,18 @@ def plan_copies(
         notes=(*wanted.notes, *dict.fromkeys(notes)),
     )
     return wanted, [copy for _, copy in sorted(planner.copies.items())]
+
+
+def _note_moved(survey: ProjectSurvey) -> Iterator[Note]:
+    """Yield refusals for writable mounts whose paths no longer lead to the files that the container has."""
+    for each in survey.containers:
+        for source in survey.moved_sources.get(each.engine_id, ()):
+            text = (
+                f"{source} was moved or replaced after {each.name} started, so the stack would miss the container's"
+                " writes. If you moved the project, run `docker compose up -d` in its new folder. Otherwise, save what"
+                f" you need with `docker exec {each.name} …`, and restart the container"
+            )
+            yield Note(f"services.{each.service}", text, refused=True)
 
 
 def _list_slots(survey: ProjectSurvey) -> list[tuple[int, ProjectContainer]]:
@@ -133,6 +145,7 @@ class _Planner:
         self._survey = survey
         self._around = around
         self._shared = map_shared_paths(survey, around.uses)
+        self._host_paths = list_host_paths(wanted)
         self._unmatched: list[tuple[ProjectContainer, Mount]] = []
         self.volumes = dict(wanted.volumes)
         self.copies: dict[str, AdoptedVolume] = {}
@@ -182,7 +195,7 @@ class _Planner:
                     continue
                 top = posixpath.normpath(posixpath.join(container.directory, folder))
                 if PurePosixPath(old.source).is_relative_to(PurePosixPath(top, new.sub_path or "")):
-                    self._add_folder(new, top, self._shared.get(old.source, ()))
+                    self._add_folder(new, top, self._list_users(old))
 
     def add_unmounted_volumes(self) -> None:
         names = {name.lower(): name for name in self._survey.volumes}
@@ -247,6 +260,12 @@ class _Planner:
     def _is_at(self, mount: Mount, path: str) -> bool:
         return normal(path) in (normal(self._find_path(mount) or "."), self._survey.locate(mount.source))
 
+    def _list_users(self, mount: Mount) -> list[str]:
+        """Return who else uses a folder. The file itself can also mount it, or a part of it, as a host path."""
+        top = self._survey.locate(mount.source)
+        own = (each for each in self._host_paths if PurePosixPath(self._survey.locate(each)).is_relative_to(top))
+        return self._shared.get(mount.source) or [f"the stack's mount of {each}" for each in own]
+
     def _check_upload(self, container: ProjectContainer, old: Mount, *, is_directory: bool) -> None:
         """Check a mount whose files the client has sent as configs or secrets. It read them while the project ran."""
         users = ", ".join(self._shared.get(old.source, ()))
@@ -279,7 +298,7 @@ class _Planner:
             text = f"{container.name} has {source} at {old.target}, and the file has {new.sub_path}"
             self._refuse(new.name, f"{text}: run `docker compose up -d` first")
             return
-        self._add_folder(new, str(PurePosixPath(*source.parts[:depth])), self._shared.get(old.source, ()))
+        self._add_folder(new, str(PurePosixPath(*source.parts[:depth])), self._list_users(old))
 
     def _add_folder(self, new: VolumeMount, directory: str, users: Sequence[str]) -> None:
         """Copy a folder, or use it in place if it has other `users`."""

@@ -13,6 +13,7 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from runtime.adoption.survey import ProjectSurvey, overlaps
+from runtime.engine.base import Mount
 
 
 class Use(Struct, frozen=True):
@@ -62,6 +63,8 @@ def map_shared_paths(survey: ProjectSurvey, uses: Sequence[Use]) -> dict[str, li
         above = set(map(str, PurePosixPath(path).parents))
         if users := {each.user for each in near if (each.path in above if each.is_own else overlaps(path, each.path))}:
             shared[mount.source] = users
+        if users := set(_list_linked_users(survey, mount)):
+            shared[mount.source] = shared.get(mount.source, set()) | users
     # The project's other mounts of the same files must follow.
     while more := {
         mount.source: users
@@ -71,6 +74,16 @@ def map_shared_paths(survey: ProjectSurvey, uses: Sequence[Use]) -> dict[str, li
     }:
         shared |= more
     return {source: sorted(users) for source, users in sorted(shared.items())}
+
+
+def _list_linked_users(survey: ProjectSurvey, mount: Mount) -> Iterator[str]:
+    """Yield the project's containers that reach the files of `mount` by another path, through a symbolic link."""
+    for each in survey.containers:
+        for other in each.mounts:
+            is_same = overlaps(survey.locate(mount.source), survey.locate(other.source))
+            is_linked = other.kind == "bind" and is_same and not overlaps(mount.source, other.source)
+            if is_linked and not (mount.read_only and other.read_only):
+                yield f"container {each.name}"
 
 
 def list_volume_users(survey: ProjectSurvey, uses: Sequence[Use], volume: str) -> Iterator[tuple[str, bool]]:

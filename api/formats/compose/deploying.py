@@ -186,12 +186,12 @@ async def _deploy_once(
         call.state, name, extension, [key.lower() for key in body.compose.get("volumes") or ()]
     )
     prune = body.prune is not False
-    if body.adopt:
+    rivals = [] if body.adopt else await warn_of_project(call, name)
+    # A comparison with a refused file would report the consequences of the refusals, and advise wrongly.
+    if body.adopt and not objects.refusals:
         services = list(body.compose.get("services", ()))
         objects, adoption = await plan_adoption(call, name, objects, body.adoption, services, prune=prune)
-        submission, rivals = replace(submission, adoption=adoption), []
-    else:
-        rivals = await warn_of_project(call, name)
+        submission = replace(submission, adoption=adoption)
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
     storage = await plan_storage(call, name, source, external=_list_external(objects))
     previous = await load_rendering(call, name)

@@ -198,6 +198,9 @@ def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, 
     kind, device = options.get("type", ""), options.get("device", "")
     mount_options = [option for option in options.get("o", "").split(",") if option]
     if kind == "none" and "bind" in mount_options:
+        if not device.startswith("/"):
+            text = f"expected an absolute path on the node, got {device[:80]!r}; ${{PWD}} is the current directory"
+            notes.append(Note(f"{place}.device", text, refused=True))
         return replace(volume, type="hostpath", path=device)
     if kind == "tmpfs":
         size = next((option[5:] for option in mount_options if option.startswith("size=")), None)

@@ -1,0 +1,52 @@
+"""Finds the bind mounts of a running container whose source was renamed or replaced since it started.
+
+A mount keeps the files that it got, so a copy of the path would have other data than the container writes.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterable
+from pathlib import Path
+
+from runtime.adoption.inspection import get_field
+from runtime.engine.base import Inspection, Mount
+
+
+def list_moved_sources(mounts: Iterable[Mount], inspection: Inspection) -> list[str]:
+    """Return the sources of writable bind mounts that are not what the container has. Blocks on the file system."""
+    root = _find_root(inspection)
+    return [each.source for each in mounts if root and each.kind == "bind" and _has_moved(each, root)]
+
+
+def _find_root(inspection: Inspection) -> Path | None:
+    """Return the container's root directory; None if this daemon cannot see its processes."""
+    process = Path(f"/proc/{get_field(inspection.container, 'State.Pid') or 0}")
+    try:
+        # In another process namespace, the same number belongs to an unrelated process.
+        mounts = (process / "mountinfo").read_text(errors="replace")
+    except OSError:
+        return None
+    return process / "root" if f"/{inspection.container.get('Id')}/" in mounts else None
+
+
+def _has_moved(mount: Mount, root: Path) -> bool:
+    path = root
+    try:
+        for part in Path(mount.target).parts[1:]:
+            # A link in the container would be resolved from this daemon's root.
+            if (path := path / part).is_symlink():
+                return False
+        mounted = path.stat()
+    except OSError:
+        return False
+    # Sockets are replaced whenever their server restarts, and hold no data.
+    if mount.read_only or not (stat.S_ISDIR(mounted.st_mode) or stat.S_ISREG(mounted.st_mode)):
+        return False
+    try:
+        return not os.path.samestat(mounted, os.stat(mount.source))
+    except (FileNotFoundError, NotADirectoryError):
+        return True
+    except PermissionError:
+        return False
