@@ -29,6 +29,7 @@ from consensus.queries.copy_records import is_away
 from consensus.queries.data_transfers import (
     explain_no_transfer,
     find_stored_source,
+    has_own_data,
     list_added_mounts,
     list_covering_mounts,
     list_mounted_paths,
@@ -119,12 +120,19 @@ def _warn_of_app(
     for mount in () if spec is None else list_covering_mounts(source, app.spec, spec):
         assert spec is not None
         covered.append(mount.mount_path)
+        task, volume = list_replicas_with_containers(state, app)[0], short(mount.name)
+        present = find_row(state, "volumes", app.spec.namespace, volume)
         if reason := explain_no_transfer(state, app, spec, mount):
-            if _has_layer(state, list_replicas_with_containers(state, app)[0]):
+            if _has_layer(state, task):
                 yield (
-                    f"{name}: the files that it has in {mount.mount_path} are not copied into volume"
-                    f" {short(mount.name)}, and are deleted with its containers, because {reason}"
+                    f"{name}: the files that it has in {mount.mount_path} are not copied into volume {volume}, and"
+                    f" unless they are in an anonymous volume, they are deleted with its containers, because {reason}"
                 )
+        elif present is not None and has_own_data(state, present, task):
+            yield (
+                f"{name} gets the data that volume {volume} already has. Files that it has written to"
+                f" {mount.mount_path} without a volume become a kept copy, which `hivemind volume kept ls` lists"
+            )
         else:
             copied.append(mount.mount_path)
     lost = []

@@ -1,12 +1,16 @@
-"""Warnings about the services and stack variables that are lost when a stack gets other kinds of files. Pure."""
+"""Warnings about the services, variables and volumes that a stack loses with other files or settings. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from api.deploy_engine.stages import Plan
+from consensus.model.mounts import normal
+from consensus.model.namespace import short
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.stack_deploys import find_row
+from consensus.store.state import State
 
 
 def warn_of_losses(plan: Plan, previous: Rendering, *, dry_run: bool) -> list[str]:
@@ -15,6 +19,33 @@ def warn_of_losses(plan: Plan, previous: Rendering, *, dry_run: bool) -> list[st
     # Dry runs come without the files, which tell a generated project from a compose file.
     of_method = () if dry_run else _warn_of_new_method(plan, previous, variables)
     return [*of_method, *_warn_of_lost_variables(plan, previous, variables)]
+
+
+def warn_of_unmounted_volumes(
+    state: State, stack: str, old: Mapping[str, WorkloadSpec], new: Mapping[str, WorkloadSpec]
+) -> Iterator[str]:
+    """Yield the volumes that a change of settings takes from a service, with what the service gets instead."""
+    for name in sorted(old.keys() & new.keys()):
+        after = {normal(each.mount_path): short(each.name) for each in new[name].volumes}
+        for mount in old[name].volumes:
+            path, volume = normal(mount.mount_path), short(mount.name)
+            if mount.read_only or after.get(path) == volume:
+                continue
+            anonymous = _find_anonymous_volume(state, stack, name, path)
+            if path in after:
+                instead = f"It gets volume {after[path]} instead"
+            elif anonymous:
+                instead = f"It returns to the older data of its anonymous volume {anonymous}"
+            else:
+                instead = "Without a mount there, each deploy deletes what it writes"
+            yield f"{name} no longer has the files of volume {volume} at {path}; the volume keeps them. {instead}"
+
+
+def _find_anonymous_volume(state: State, stack: str, service: str, path: str) -> str:
+    app = find_row(state, "apps", stack, service)
+    row = None if app is None else state.app_volumes.get(app.name)
+    mounts = (each for slot in (() if row is None else row.slots.values()) for each in slot.unused)
+    return next((short(each.volume) for each in mounts if each.place == ("", path)), "")
 
 
 def _warn_of_new_method(plan: Plan, previous: Rendering, variables: set[str]) -> Iterator[str]:

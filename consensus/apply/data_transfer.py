@@ -21,6 +21,7 @@ from consensus.queries.copy_records import find_live_copy, is_away, is_member
 from consensus.queries.data_transfers import (
     explain_no_transfer,
     find_stored_source,
+    has_own_data,
     list_covering_mounts,
     list_mounted_paths,
     list_replicas_with_containers,
@@ -96,8 +97,10 @@ def _begin(draft: Draft, deployment: Deployment) -> None:
 
 
 def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) -> TransferredPath:
-    """Give the volume an empty copy on the node, which also makes the scheduler place the successor there."""
+    """Give a new volume an empty copy on the node, which also makes the scheduler place the successor there."""
     volume = draft.state.volumes[mount.name]
+    if has_own_data(draft.state, volume, task):
+        return TransferredPath(normal(mount.mount_path), volume.name, None)
     if volume.node_id is None:
         bind_empty(draft, volume, task)
     elif (copy := find_live_copy(draft.state, volume.name, node_id)) is not None and copy.status != "new":

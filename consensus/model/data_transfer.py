@@ -15,12 +15,13 @@ from msgspec import Struct
 class TransferredPath(Struct, frozen=True):
     """A directory of the old container, and the volume that gets its files.
 
-    `line` is that of the volume's empty `LiveCopy`. If it has changed, the volume has got other data, which stays.
+    `line` is that of the volume's empty `LiveCopy`. If it is None or has changed, the volume has other data. That
+    stays, and the files become a kept copy.
     """
 
     path: str
     volume: str
-    line: str
+    line: str | None
 
 
 class DataTransfer(Struct, frozen=True, kw_only=True, omit_defaults=True):

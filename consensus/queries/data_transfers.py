@@ -60,7 +60,7 @@ def has_several_replicas(app: App) -> bool:
 
 
 def explain_no_transfer(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
-    """Return why an update to `spec` copies nothing into the volume of a covering mount; "" if it does."""
+    """Return why an update to `spec` does not save the files below a covering mount; "" if it does."""
     replicas, name = list_replicas_with_containers(state, app), short(mount.name)
     if has_several_replicas(app):
         return "each of its replicas has files of its own"
@@ -76,22 +76,29 @@ def explain_no_transfer(state: State, app: App, spec: AppSpec, mount: VolumeMoun
     if sum(each.name == mount.name for each in spec.volumes) > 1:
         return f"volume {name} is mounted twice"
     volume = find_row(state, "volumes", app.spec.namespace, name)
-    return "" if volume is None else _explain_unfit_volume(state, volume, replicas[0], node.id)
+    return "" if volume is None else _explain_unfit_volume(state, volume, node.id)
 
 
-def _explain_unfit_volume(state: State, volume: Volume, task: Task, node_id: str) -> str:
+def _explain_unfit_volume(state: State, volume: Volume, node_id: str) -> str:
     name, policy = short(volume.name), state.volume_policies.get(volume.name)
     if volume.type != "local" or volume.snapshot or volume.node_id not in (None, node_id):
         return f"volume {name} is not a writable local volume of node {node_id}"
     if volume.node_id is None:
         needs_pool = policy is not None and policy.needs_pool and not can_have_pool(state, node_id)
         return f"volume {name} needs a storage pool, which node {node_id} lacks" if needs_pool else ""
+    return "" if find_pending_transfer(state, volume.name) is None else f"volume {name} is being filled"
+
+
+def has_own_data(state: State, volume: Volume, task: Task) -> bool:
+    """Return whether a volume has data that the files of `task` must not replace. They become a kept copy instead."""
+    if volume.node_id is None:
+        return False
     users = (each for each in state.list_volume_users(volume.name) if each.wanted and not each.is_ended_attempt)
-    if any(each.node_id is not None for each in users) or find_pending_transfer(state, volume.name) is not None:
-        return f"volume {name} is in use"
-    copy, earlier = find_live_copy(state, volume.name, node_id), state.data_transfers.get(task.id)
+    if any(each.node_id is not None for each in users):
+        return True
+    copy, earlier = find_live_copy(state, volume.name, volume.node_id), state.data_transfers.get(task.id)
     lines = [each.line for each in (() if earlier is None else earlier.paths) if each.volume == volume.name]
-    return "" if copy is not None and (copy.status == "new" or copy.line in lines) else f"volume {name} is not new"
+    return copy is None or not (copy.status == "new" or copy.line in lines)
 
 
 def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:

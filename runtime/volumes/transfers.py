@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 import structlog
 
 from consensus.commands import FinishDataTransfer
+from consensus.model.data_paths import is_within
 from consensus.model.data_transfer import DataTransfer, TransferredPath
 from consensus.model.namespace import short
 from consensus.model.wait import AwaitsWriter
@@ -21,6 +22,9 @@ from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeError
 
 log = structlog.get_logger()
+
+_COMPLETE_CHANGES = 1000
+"""A shorter list of changes was not cut off, even if its paths are as long as Linux allows."""
 
 
 class DataTransfers:
@@ -98,7 +102,9 @@ class DataTransfers:
             with self._volumes.uses.starting([name]):
                 await self._fill(row, item.path, engine_id, await self._volumes.engine_volume(name))
             return
-        # The volume was restored, or has failed over. The cleaner reports a copy without a record as a kept one.
+        if item.line is None and await self._is_unchanged(engine_id, item.path):
+            return
+        # The volume has other data. The cleaner reports a copy without a record as a kept one.
         spare = self._volumes.new_name(name)
         self._cleaner.filling(spare)
         try:
@@ -109,6 +115,11 @@ class DataTransfers:
             raise
         finally:
             self._cleaner.filled(spare)
+
+    async def _is_unchanged(self, engine_id: str, path: str) -> bool:
+        """Return whether the container has certainly written nothing below `path`, apart from its mounts."""
+        changes = await self._engine.list_changes(engine_id)
+        return len(changes) < _COMPLETE_CHANGES and not any(each != path and is_within(each, path) for each in changes)
 
     async def _fill(self, row: DataTransfer, path: str, engine_id: str, target: VolumeState) -> None:
         from runtime.volumes.container_copy import fill_volume

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import name_volume
 from api.deploy_engine.expansions import warn_of_kept_urls
+from api.deploy_engine.losses import warn_of_unmounted_volumes
 from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
 from api.deploy_engine.render.stack import Rendered
 from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
@@ -109,6 +110,7 @@ async def render_change(
     warnings += [
         *merge.warnings,
         *_warn_of_disconnections(stack, old.settings, new.settings, new.objects.specs),
+        *warn_of_unmounted_volumes(call.state, stack, old.objects.specs, new.objects.specs),
     ]
     rendering = describe_render(source, new, rendered, Rendering())
     return replace(wanted, settings=choose_hidden(call.state, changed, rendered), rendering=rendering), warnings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.rollback_settings import choose_settings, list_changed_variables, list_volume_mounts
@@ -22,6 +22,7 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.git_stacks import find_stack_pipeline, list_newest_runs
 from consensus.queries.stack_deploys import list_deploys
 from consensus.queries.stack_history import Entry, list_entries
 from consensus.queries.stack_state import find_current_deploy
@@ -58,6 +59,7 @@ async def undo_change(
     today = load_deployed(call, stack)
     rollback = await prepare_return(call, target, restores_added=chosen is None)
     settings = rollback.settings.settings or today
+    builds = list(_warn_of_builds(state, stack))
     done = await deploy_rollback(call, rollback, timeout_s, dry_run=dry_run)
     if undone is None:
         undoes, skips = f"Returns to {_name_deploy(call, target)}.", []
@@ -72,8 +74,18 @@ async def undo_change(
         changes=list(_describe_changes(state, target, rollback.plan.changes, today, settings)),
         keeps=list(_describe_kept(settings, rollback.settings.kept)),
         skips=skips,
-        **asdict(done),
+        **asdict(replace(done, warnings=[*done.warnings, *builds])),
     )
+
+
+def _warn_of_builds(state: State, stack: str) -> Iterator[str]:
+    pipeline = find_stack_pipeline(state, stack)
+    for run in () if pipeline is None else list_newest_runs(state, pipeline):
+        if not run.status.ended and run.reason != "rollback":
+            yield (
+                f"run {run.number} has not ended, and can replace this rollback; `hivemind pipeline cancel {stack} -n"
+                f" {stack}` stops it"
+            )
 
 
 def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:

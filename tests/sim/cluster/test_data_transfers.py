@@ -33,6 +33,7 @@ class Shop:
 
         patch.setattr(SimulatedEngine, "info", report_docker)
         patch.setattr(SimulatedEngine, "read_files", lambda *arguments: self._read_files(*arguments))
+        patch.setattr(SimulatedEngine, "list_changes", lambda *arguments: self._list_changes(*arguments))
         patch.setattr(container_copy, "fill_volume", self._fill_volume)
         self.cluster = simulate(nodes=nodes, programs={"app": self._serve}, options=("--runtime", "docker"))
         web = {"image": "app:local", "pull_policy": "never", "command": ["app"], **service}
@@ -53,6 +54,9 @@ class Shop:
         container = await engine.inspect(engine_id)
         assert container.status == "exited"
         yield self._list_chunks(self.layers[container.name])
+
+    async def _list_changes(self, engine, engine_id):
+        return {f"{PATH}/{name}": True for name in self.layers[(await engine.inspect(engine_id)).name]}
 
     async def _list_chunks(self, files):
         self.is_copying = True
@@ -96,6 +100,9 @@ class Shop:
         found = (each for node in self.cluster.nodes for each in node.engine.containers.values())
         return [each for each in found if not each.name.endswith("_network")]
 
+    def unmount(self):
+        return self.ask("PATCH", "/stacks/shop/settings", {"services": {"web": {"unset": ["volumes"]}}})["warnings"]
+
     def read_files(self):
         """Return what the running container has at PATH."""
         (process,) = (each for each in self.cluster.list_running() if each.argv[0] == "app")
@@ -126,6 +133,23 @@ def test_a_failure_returns_to_the_old_container_and_a_retry_copies_its_newer_fil
     shop.settle("running")
     assert shop.read_files() == {"a": b"one", "b": b"two"}
     assert shop.list_containers()[0].name != shop.first.spec.name
+
+
+@pytest.mark.parametrize("written", [{"b": b"two"}, pytest.param({}, marks=pytest.mark.soak)])
+def test_files_from_the_time_without_the_volume_become_a_kept_copy(start, written):
+    shop = start()
+    shop.mount()
+    shop.settle("running")
+    assert "no longer has the files of volume uploads at /app/uploads" in shop.unmount()[0]
+    shop.settle("running")
+    shop.read_files().update(written)
+    assert "become a kept copy" in shop.mount()[0]
+    shop.settle("running")
+    assert shop.read_files() == {"a": b"one"}
+    time.sleep(120)
+    files = (file for name in shop.node.engine.volumes for file in shop.node.engine._find_volume(name).iterdir())
+    assert {file.name: file.read_bytes() for file in files} == {"a": b"one"} | written
+    assert ("uploads" in shop.run("volume", "kept", "ls", "-n", "shop")) == bool(written)
 
 
 @pytest.mark.parametrize(
@@ -169,7 +193,7 @@ def test_a_lost_node_copies_the_files_when_it_returns(start, meanwhile):
         assert [file.read_bytes() for file in kept if file.exists()] == [b"one"]
         return
     if meanwhile == "cancel":
-        assert "volume uploads is not" in shop.mount()[0]
+        assert "volume uploads" in shop.mount()[0]
     shop.settle("running")
     assert shop.read_files() == {"a": b"one"}
 
@@ -190,6 +214,7 @@ def test_a_successor_that_needs_what_the_old_container_holds_gets_the_files(star
     shop.mount()
     shop.settle("running")
     assert shop.read_files() == {"a": b"one"}
+    assert ("older data of its anonymous volume" in shop.unmount()[0]) == (more == {"volumes": [PATH]})
 
 
 @pytest.mark.soak

@@ -10,14 +10,16 @@ import click
 
 from hivemind.cli.commands.stacks.deploys import make_timeout_option
 from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
+from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.patch_flags import make_change
 from hivemind.cli.specs.spec_options import add_field_options
 from hivemind.cli.specs.strategy_options import add_strategy_options
+from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_remark, warn
 
 _COLUMNS = {"FIELD": "field", "VALUE": "value"}
 _add_detach_option = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
@@ -123,11 +125,19 @@ def _list_settings(session: Session, settings: Mapping[str, Any], service: str) 
 @click.argument("fields", nargs=-1, metavar="FIELD[.KEY]...")
 @STACK_OPTION
 @click.option("--all", "is_all", is_flag=True, help="Remove all its settings. This deletes an added service.")
+@add_yes_option
 @_add_detach_option
 @make_timeout_option()
 @pass_session
 def unset(
-    session: Session, name: str, fields: Sequence[str], stack: str | None, is_all: bool, detach: bool, timeout: float
+    session: Session,
+    name: str,
+    fields: Sequence[str],
+    stack: str | None,
+    is_all: bool,
+    yes: bool,
+    detach: bool,
+    timeout: float,
 ) -> None:
     """Remove settings of a stack's service, so that the values in its files return. Volumes keep their data.
 
@@ -154,4 +164,16 @@ def unset(
             print_remark(f"Service {name} of stack {stack} has no settings.")
             return
         change = {"spec": None} if is_added else {"unset": saved}
+    if may_ask(yes=yes) and any(each.partition(".")[0] == "volumes" for each in change.get("unset", ())):
+        _confirm_unmount(session, stack, {"services": {name: change}})
     change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)
+
+
+def _confirm_unmount(session: Session, stack: str, changes: Mapping[str, Any]) -> None:
+    """Show what the service would lose, and ask. Raises click.Abort."""
+    plan = session.ask(
+        lambda client: client.patch(f"/stacks/{path_part(stack)}/settings", {**changes, "dry_run": True})
+    )
+    for text in plan["warnings"]:
+        warn(text)
+    click.confirm("Unmount the volume?", abort=True, err=True)
