@@ -2,6 +2,7 @@
 
 survey      finds a project by its labels, and describes it for the plan of a deploy
 inspection  reads a container's connections from Docker's inspection data
+moved_sources  finds the mounted folders that were renamed or replaced since a container started
 containers  stops a project's containers, and restores them
 copies      copies a project's volumes and folders
 node        performs the steps of this node's adoptions

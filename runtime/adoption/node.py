@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from consensus.commands import (
     AbortAdoption,
+    AdvanceStackDeploy,
     Batch,
     BindAdoptedVolumes,
     ReportAdoptionProgress,
@@ -22,7 +23,7 @@ from consensus.commands import (
 from consensus.model.adoption import AdoptedContainer, AdoptedProject, Adoption, AdoptionStage
 from consensus.model.copy_record import is_pooled
 from consensus.model.image import pinned
-from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import Refusal
 from consensus.queries.adoptions import is_abandoned, list_adopting_deploys, may_restart_project
 from consensus.queries.restores import find_volume_key
@@ -31,7 +32,7 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.adoption.containers import restore_project, stop_project
 from runtime.adoption.copies import ProjectCopy, require_room
-from runtime.adoption.survey import list_containers
+from runtime.adoption.survey import ProjectContainer, list_containers
 from runtime.engine.base import Engine, PullPolicy
 from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.supervision.containment import contain, explain
@@ -49,6 +50,7 @@ log = structlog.get_logger()
 SHORT_PASS_S = 0.5
 """After a pass that is this short, the project is stopped for the last one."""
 PROGRESS_S = 5.0
+_WATCH_S = 0.25
 _MAX_REASON = 1000
 
 
@@ -96,7 +98,10 @@ class NodeAdoptions:
 
     async def _adopt(self, deploy: str) -> None:
         row = self._fsm.state.stack_deploys.get(deploy)
-        if row is None or row.adoption is None or not row.adoption.is_copying:
+        if row is None or row.adoption is None:
+            return
+        if not row.adoption.is_copying:
+            await self._watch_project(row, row.adoption)
             return
         if row.adoption.stage is AdoptionStage.STOPPING:
             # What the passes have learned is lost, and the site must not wait until all files are compared again. An
@@ -106,6 +111,7 @@ class NodeAdoptions:
         stopped: list[AdoptedContainer] = []
         if not (reason := await self._try_to_copy(row, row.adoption, stopped)):
             await insist(self._proposer, BindAdoptedVolumes(deploy))
+            await self._watch_project(row, row.adoption)
             return
         log.warning("adoption_failed", stack=row.stack, reason=reason)
         abort = AbortAdoption(deploy, reason[:_MAX_REASON])
@@ -114,6 +120,31 @@ class NodeAdoptions:
             await insist(self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))]))
         else:
             await insist(self._proposer, abort)
+
+    async def _watch_project(self, row: StackDeploy, adoption: Adoption) -> None:
+        """Roll the deploy back if the project starts again before the switch, since the copies lack its new writes.
+
+        `run` cancels this when the adoption has ended.
+        """
+        reason = ""
+        while True:
+            try:
+                running = [each.name for each in await self._list_project(row, adoption) if each.is_running]
+            except EngineError as error:
+                log.debug("project_not_listed", stack=row.stack, reason=str(error))
+                running = []
+            if running:
+                reason = f"container {running[0]} was started again: disable the job that runs `docker compose up`"
+            now = self._fsm.state.stack_deploys.get(row.id)
+            if reason and now is not None and now.status is StackDeployStatus.APPLYING:
+                status = StackDeployStatus.ROLLING_BACK
+                await try_command(
+                    self._proposer,
+                    AdvanceStackDeploy(
+                        stack=now.stack, number=now.number, version=now.version, status=status, message=reason
+                    ),
+                )
+            await trio.sleep(_WATCH_S)
 
     async def _try_to_copy(self, row: StackDeploy, adoption: Adoption, stopped: list[AdoptedContainer]) -> str:
         """Return why the copies could not be made, or "". `stopped` gets the containers before they are changed."""
@@ -197,12 +228,15 @@ class NodeAdoptions:
 
     async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
         """Return the project's containers as they are now. Other ones than those of the plan may have other data."""
-        project = adoption.project or AdoptedProject(name=row.stack, node_id=self._node_id)
-        found = await list_containers(self._engine, project.name)
-        found = [each for each in found if each.directory not in project.namesakes]
+        found = await self._list_project(row, adoption)
         if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
             raise _Failed("the containers of the compose project changed after the plan was made")
         return tuple(each.as_adopted() for each in found)
+
+    async def _list_project(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
+        project = adoption.project or AdoptedProject(name=row.stack, node_id=self._node_id)
+        found = await list_containers(self._engine, project.name)
+        return [each for each in found if each.directory not in project.namesakes]
 
     async def _revert(self, deploy: str) -> None:
         row = self._fsm.state.stack_deploys.get(deploy)

@@ -52,7 +52,7 @@ def list_shared_data(
     return sorted(shared)
 
 
-def advise_removal(containers: Sequence[ProjectContainer], shared: Sequence[str]) -> str:
+def advise_removal(stack: str, containers: Sequence[ProjectContainer], shared: Sequence[str]) -> str:
     """Return whether a project shares data with its stack, and how to remove its running containers safely.
 
     The commands name the containers, because `docker compose down` can also remove those of a namesake.
@@ -68,7 +68,9 @@ def advise_removal(containers: Sequence[ProjectContainer], shared: Sequence[str]
         )
     return (
         "It shares no data with the stack, so the stack lacks whatever is written to the project. Run"
-        f" `docker stop {names}` and `docker rm {names}`, which keep its volumes and folders, and {prevent}"
+        f" `docker stop {names}` and `docker rm {names}`, which keep its volumes and folders, and {prevent}. If"
+        f" the project has the current data, as when it holds the site's port, run `hivemind stack rm {stack}` and"
+        " `hivemind stack deploy --adopt` instead"
     )
 
 
@@ -121,6 +123,6 @@ class ReturnWatch:
         shared = list_shared_data(self._fsm.state, stack, running, places)
         message = (
             f"compose project {project.name} runs again on node {self._node_id}, although stack {stack} has replaced"
-            f" it. {advise_removal(running, shared)}"
+            f" it. {advise_removal(stack, running, shared)}"
         )
         return Problem(Severity.CRITICAL, f"node/{self._node_id}", message)

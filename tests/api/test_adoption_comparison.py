@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from api.formats.compose.adoption import note_replicas
+from api.formats.compose.adoption import note_layer_data, note_replicas
 from api.formats.compose.adoption_fields import FIELDS, Compared, Pair, list_differences, list_fields
 from api.formats.compose.adoption_images import keep_images
 from api.formats.compose.adoption_neighbours import list_disconnections, order_group
@@ -19,6 +19,7 @@ from api.formats.compose.translation import translate_stack
 from api.http.errors import Conflict
 from consensus.store.state import State
 from runtime.adoption.survey import ProjectContainer, ProjectSurvey
+from runtime.container_access import LayerData
 from runtime.engine.base import Inspection, Mount
 from tests.consensus.making import CLUSTER
 
@@ -128,6 +129,18 @@ def test_variables_are_listed_by_name():
         "removed variables: PASSWORD",
         "added variables: DEBUG",
     ]
+
+
+def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
+    containers = [make_container(name) for name in "ab"]
+    found = {
+        each.engine_id: [LayerData(path="/data/db.sqlite3", kind="database", folder="/data")] for each in containers
+    }
+    survey = replace(make_survey(containers), layer_data=found)
+    notes = note_layer_data(translate(a={"image": "app"}, b={"image": "app"}), survey)
+    for name, note in zip("ab", notes, strict=True):
+        command = f"`mkdir {name}-data && docker cp -a {name}:/data {name}-data`, mount ./{name}-data/data at /data"
+        assert (note.refused, command in note.text) == (True, True), note
 
 
 def test_stopped_new_and_scaled_services_are_listed():

@@ -284,11 +284,14 @@ def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
             if any(is_within(data.path, normal(mount.mount_path)) for mount in new.container.scratch):
                 continue
             path, noun = data.folder or data.path, "a database" if data.kind == "database" else "uploads"
-            copy = shlex.join(["docker", "cp", "-a", f"{each.name}:{path}", "."])
+            # `docker cp` merges into what exists, so each copy gets a new folder, and `mkdir` fails for a used one.
+            folder = f"{each.name}{path.replace('/', '-')}"
+            copy = f"mkdir {shlex.quote(folder)} && {shlex.join(['docker', 'cp', '-a', f'{each.name}:{path}', folder])}"
+            source = f"./{folder}/{posixpath.basename(path)}"
             discard = f". If it is not needed, add {path} to the service's `tmpfs`" if data.folder else ""
             text = (
                 f"{each.name} has {noun} at {data.path}, outside any mount, which would be lost. Stop the container,"
-                f" run `{copy}`, mount the copy at {path} in the file, and run `docker compose up -d`{discard}"
+                f" run `{copy}`, mount {source} at {path} in the file, and run `docker compose up -d`{discard}"
             )
             yield Note(place, text, refused=True)
 

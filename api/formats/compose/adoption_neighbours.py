@@ -198,9 +198,11 @@ def _note_own_ports(
         for server in servers.values():
             for port in server.ports if isinstance(server, AppSpec) else ():
                 if port.host_port and str(port.host_port) in words:
+                    # Service names do not resolve in the host's network.
+                    first = "Remove its `network_mode` and use" if spec.network_mode == "host" else "Use"
                     text = (
                         f"seems to reach {server.name} through the host's port {port.host_port}, which stays closed"
-                        f" until all services are up. Use the address {server.name}:{port.container_port} in the file,"
-                        f" or pass {FLAG} if the service starts without that connection"
+                        f" until all services are up. {first} the address {server.name}:{port.container_port} in the"
+                        f" file, or pass {FLAG} if the service starts without that connection"
                     )
                     yield Note(f"services.{each.service}", text, refused=True)

@@ -94,7 +94,9 @@ def _refuse_second_adoption(
     for node_id, containers in found.items():
         if running := [it for it in containers if it.is_running and it.directory not in _list_namesakes(state, stack)]:
             if shared := list_shared_data(state, stack, running):
-                raise Conflict(f"adopt: the project runs beside stack {stack!r}. {advise_removal(running, shared)}")
+                raise Conflict(
+                    f"adopt: the project runs beside stack {stack!r}. {advise_removal(stack, running, shared)}"
+                )
             raise Conflict(
                 f"adopt: stack {stack!r} already has services. To replace its data with that of the compose project on"
                 f" node {node_id}, run `hivemind stack rm {stack}` first"
@@ -177,12 +179,7 @@ def _describe_project(
         )
     if not running:
         return f"{start}. Remove it with `docker rm {shlex.join(each.name for each in named)}`, which keeps its data"
-    if shared := list_shared_data(state, stack, running):
-        return f"{start}. {advise_removal(running, shared)}"
-    return (
-        f"{start}. {advise_removal(running, [])}; or, if it has the current data, run `hivemind stack rm {stack}` and"
-        " `hivemind stack deploy --adopt`"
-    )
+    return f"{start}. {advise_removal(stack, running, list_shared_data(state, stack, running))}"
 
 
 def _join(names: Sequence[str]) -> str:

@@ -197,6 +197,16 @@ def test_a_failure_before_the_switch_opens_no_port_and_keeps_the_volumes(project
     assert project.name not in call(project, "stack", "ls")
 
 
+def test_a_project_that_starts_again_before_the_switch_keeps_serving(project):
+    project.add_service("web", ["serve"], ["data:/data"], port=28209)
+    project.services["web"]["healthcheck"] = {"test": ["CMD", "sleep", "5"], "interval": "1s"}
+    run(project, "deploy", "--adopt", "--detach")
+    wait_until(project.list_new, 60, "the stack's container")
+    project.cluster.loop.run(project.node.engine.start, project.containers["web"])
+    assert "was started again" in call(project, "stack", "wait", project.name, code=1)
+    assert (project.list_old(), project.list_new()) == ({"web": (True, "always")}, [])
+
+
 def test_a_failure_after_the_switch_does_not_return_to_stale_data(project):
     project.add_service("web", ["serve"], port=28203)
     project.add_service("worker", SLEEP, restart="no")
