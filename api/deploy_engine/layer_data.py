@@ -27,9 +27,9 @@ from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.queries.copy_records import is_away
 from consensus.queries.data_transfers import (
-    explain_no_transfer,
+    explain_no_copy,
+    explain_no_filling,
     find_stored_source,
-    has_own_data,
     list_added_mounts,
     list_covering_mounts,
     list_mounted_paths,
@@ -121,18 +121,12 @@ def _warn_of_app(
         assert spec is not None
         covered.append(mount.mount_path)
         task, volume = list_replicas_with_containers(state, app)[0], short(mount.name)
-        present = find_row(state, "volumes", app.spec.namespace, volume)
-        if reason := explain_no_transfer(state, app, spec, mount):
+        start = f"{name}: the files that it has in {mount.mount_path} are not copied into volume {volume}, because"
+        if reason := explain_no_copy(state, task, mount):
             if _has_layer(state, task):
-                yield (
-                    f"{name}: the files that it has in {mount.mount_path} are not copied into volume {volume}, and"
-                    f" unless they are in an anonymous volume, they are deleted with its containers, because {reason}"
-                )
-        elif present is not None and has_own_data(state, present, task):
-            yield (
-                f"{name} gets the data that volume {volume} already has. Files that it has written to"
-                f" {mount.mount_path} without a volume become a kept copy, which `hivemind volume kept ls` lists"
-            )
+                yield f"{start} {reason}. Unless they are in an anonymous volume, they are deleted with its containers"
+        elif reason := explain_no_filling(state, app, spec, mount):
+            yield f"{start} {reason}. What it has written outside volumes is saved: see `hivemind volume kept ls`"
         else:
             copied.append(mount.mount_path)
     lost = []

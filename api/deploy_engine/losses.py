@@ -24,7 +24,7 @@ def warn_of_losses(plan: Plan, previous: Rendering, *, dry_run: bool) -> list[st
 def warn_of_unmounted_volumes(
     state: State, stack: str, old: Mapping[str, WorkloadSpec], new: Mapping[str, WorkloadSpec]
 ) -> Iterator[str]:
-    """Yield the volumes that a change of settings takes from a service, with what the service gets instead."""
+    """Yield the volumes that settings or a rollback take from a service, with what the service gets instead."""
     for name in sorted(old.keys() & new.keys()):
         after = {normal(each.mount_path): short(each.name) for each in new[name].volumes}
         for mount in old[name].volumes:

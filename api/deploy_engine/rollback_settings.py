@@ -31,7 +31,7 @@ def choose_settings(
         extensions = {name for name in added if today.services[name].extends and earlier.get_service(name).extends}
         kept, gone = added - extensions, set(earlier.added_services - added)
     apps = source.apps.keys() | kept | (earlier.added_services - gone)
-    today = _return_domains(earlier, today, apps)
+    today = _return_redirects(earlier, _return_domains(earlier, today, apps), source)
     services = {
         name: today.services[name] if name in kept else _keep_in_service(earlier.get_service(name), today, name)
         for name in sorted({*earlier.services, *today.services} - gone - (added - kept - earlier.added_services))
@@ -60,6 +60,25 @@ def _keep_in_service(earlier: ServiceSettings, settings: StackSettings, name: st
 
 def list_volume_mounts(settings: ServiceSettings) -> list[FieldValue]:
     return [each for each in settings.patch if each.path[0] == "volumes" and each.value is not None]
+
+
+def _return_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
+    """Return today's settings with the routes that a service already had, redirecting or serving as they did then.
+
+    A wrong redirect takes a site down, and undoing it removes no domain. A route with guards stays as it is.
+    """
+    services = dict(today.services)
+    for name in sorted({*earlier.services, *today.services}):
+        declared = {each.key: each for each in (source.apps[name].routes if name in source.apps else ())}
+        then = {each.key: each for each in earlier.get_service(name).routes}
+        now = {each.key: each for each in today.get_service(name).routes}
+        others = {each.key for other, own in today.services.items() if other != name for each in own.routes}
+        for key in [key for key in then | now if key not in others]:
+            old, new = (declared | then).get(key), (declared | now).get(key)
+            if old is not None and new is not None and old.redirection != new.redirection and not new.is_guarded:
+                now = now | {key: old} if key in then else {each: now[each] for each in now if each != key}
+                services[name] = replace(today.get_service(name), routes=tuple(now.values()))
+    return replace(today, services=services)
 
 
 def _return_domains(earlier: StackSettings, today: StackSettings, apps: set[str]) -> StackSettings:

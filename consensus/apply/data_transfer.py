@@ -19,12 +19,13 @@ from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import AnyOutcome, Done
 from consensus.queries.copy_records import find_live_copy, is_away, is_member
 from consensus.queries.data_transfers import (
-    explain_no_transfer,
+    explain_no_copy,
+    explain_no_filling,
     find_stored_source,
-    has_own_data,
     list_covering_mounts,
     list_mounted_paths,
     list_replicas_with_containers,
+    list_returning_mounts,
 )
 
 _FORWARD = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
@@ -66,7 +67,7 @@ def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
         # The deadline starts again, as after the removal of an old replica.
         draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
     # A successor without a node, or one that is yet to be created, may be waiting for the old container's removal.
-    if any(task.node_id is not None for task in _list_successors(draft, row)):
+    if not row.only_keeps and any(task.node_id is not None for task in _list_successors(draft, row)):
         draft.put(replace(row, status="copied"))
     else:
         draft.delete(DataTransfer, row.task_id)
@@ -77,30 +78,34 @@ def _begin(draft: Draft, deployment: Deployment) -> None:
     state = draft.state
     app, spec = state.apps[deployment.app], state.specs[deployment.app, deployment.new_revision]
     source = find_stored_source(state, spec.namespace)
-    if source is None or not spec.volumes or not (replicas := list_replicas_with_containers(state, app)):
-        return
-    task = replicas[0]
-    before = state.specs[task.app, task.revision]
-    covering = list_covering_mounts(source, before, spec)
-    if mounts := [mount for mount in covering if not explain_no_transfer(state, app, spec, mount)]:
+    for task in list_replicas_with_containers(state, app) if source is not None and spec.volumes else ():
         assert task.node_id is not None
-        draft.put(
-            DataTransfer(
-                task_id=task.id,
-                app=app.name,
-                node_id=task.node_id,
-                deployment_id=deployment.id,
-                paths=tuple(_prepare_volume(draft, task, task.node_id, mount) for mount in mounts),
-                skipped=tuple(list_mounted_paths(before)),
+        before = state.specs[task.app, task.revision]
+        added = list_covering_mounts(source, before, spec)
+        paths = []
+        for mount in (*added, *(each for each in list_returning_mounts(state, before, spec) if each not in added)):
+            if explain_no_copy(state, task, mount):
+                continue
+            if mount in added and not explain_no_filling(state, app, spec, mount):
+                paths.append(_prepare_volume(draft, task, task.node_id, mount))
+            else:
+                paths.append(TransferredPath(normal(mount.mount_path), mount.name, None))
+        if paths:
+            draft.put(
+                DataTransfer(
+                    task_id=task.id,
+                    app=app.name,
+                    node_id=task.node_id,
+                    deployment_id=deployment.id,
+                    paths=tuple(paths),
+                    skipped=tuple(list_mounted_paths(before)),
+                )
             )
-        )
 
 
 def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) -> TransferredPath:
     """Give a new volume an empty copy on the node, which also makes the scheduler place the successor there."""
     volume = draft.state.volumes[mount.name]
-    if has_own_data(draft.state, volume, task):
-        return TransferredPath(normal(mount.mount_path), volume.name, None)
     if volume.node_id is None:
         bind_empty(draft, volume, task)
     elif (copy := find_live_copy(draft.state, volume.name, node_id)) is not None and copy.status != "new":
@@ -130,7 +135,7 @@ def _follow(draft: Draft, row: DataTransfer) -> None:
     elif task.wanted or status is DeploymentStatus.ROLLING_BACK:
         draft.put(replace(row, status="reverted"))
         _revive(draft, task)
-        if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK:
+        if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK and not row.only_keeps:
             # They would start with empty volumes before the leader removes them.
             for successor in _list_successors(draft, row):
                 retire(draft, successor)

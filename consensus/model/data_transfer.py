@@ -43,4 +43,9 @@ class DataTransfer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     status: Literal["pending", "copied", "reverted"] = "pending"
 
     def fills(self, volume: str) -> bool:
-        return any(each.volume == volume for each in self.paths)
+        return any(each.volume == volume and each.line is not None for each in self.paths)
+
+    @property
+    def only_keeps(self) -> bool:
+        """Whether all files become kept copies, so that no successor waits for them."""
+        return all(each.line is None for each in self.paths)

@@ -1,6 +1,7 @@
 """Which new volumes get the files of the replica that they replace (see model/data_transfer.py). Pure.
 
-This concerns only the mounts that a user has added to a stack's service. Those in its files behave as in Docker.
+Only the mounts that a user has added to a stack's service are filled. Those in its files behave as in Docker. Files
+that cannot go into the volume become a kept copy of it.
 """
 
 from __future__ import annotations
@@ -37,9 +38,19 @@ def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[Volume
 
 def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
     """Return the added mounts of `after` at paths that `before` has in its container, or in an anonymous volume."""
-    mounted = list_mounted_paths(before)
-    added = list_added_mounts(source, after)
-    return [mount for mount in added if not any(is_within(mount.mount_path, path) for path in mounted)]
+    return _select_covering(before, list_added_mounts(source, after))
+
+
+def list_returning_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
+    """Return the covering mounts of volumes that were used before, as when a rollback restores a mount."""
+    whole = (each for each in after.volumes if not each.read_only and each.sub_path is None)
+    used = [each for each in whole if (volume := state.volumes.get(each.name)) is not None and volume.node_id]
+    return _select_covering(before, used) if STACK_LABEL in after.labels else []
+
+
+def _select_covering(before: AppSpec, mounts: list[VolumeMount]) -> list[VolumeMount]:
+    mounted = list_mounted_paths(before) if mounts else []
+    return [mount for mount in mounts if not any(is_within(mount.mount_path, path) for path in mounted)]
 
 
 def list_mounted_paths(spec: AppSpec) -> list[str]:
@@ -59,46 +70,48 @@ def has_several_replicas(app: App) -> bool:
     return app.spec.replicas > 1 or app.spec.is_global
 
 
-def explain_no_transfer(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
-    """Return why an update to `spec` does not save the files below a covering mount; "" if it does."""
-    replicas, name = list_replicas_with_containers(state, app), short(mount.name)
-    if has_several_replicas(app):
-        return "each of its replicas has files of its own"
-    if len(replicas) > 1:
-        return "its container is being replaced already"
-    node = state.nodes.get(replicas[0].node_id or "") if replicas else None
+def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
+    """Return why the replica's files below a covering mount cannot be saved at all; "" if they can."""
+    node = state.nodes.get(task.node_id or "")
     if node is None or is_away(state, node.id):
         return "its container is not reachable"
     if node.facts.engine == "process":
         return "the process engine cannot read a stopped container"
     if mount.no_copy or mount.per_replica:
         return f"the mount has {'no_copy' if mount.no_copy else 'per_replica'}"
+    volume = _find_volume(state, task, mount)
+    if volume is not None and (volume.type != "local" or volume.snapshot):
+        return f"volume {short(mount.name)} is not a writable local volume"
+    return ""
+
+
+def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
+    """Return why the files below a covering mount of `spec` become kept copies; "" if they fill its volume."""
+    task, *others = list_replicas_with_containers(state, app)
+    name, volume, node_id = short(mount.name), _find_volume(state, task, mount), task.node_id or ""
+    if has_several_replicas(app):
+        return "each of its replicas has files of its own"
+    if others:
+        return "its container is being replaced already"
     if sum(each.name == mount.name for each in spec.volumes) > 1:
         return f"volume {name} is mounted twice"
-    volume = find_row(state, "volumes", app.spec.namespace, name)
-    return "" if volume is None else _explain_unfit_volume(state, volume, node.id)
-
-
-def _explain_unfit_volume(state: State, volume: Volume, node_id: str) -> str:
-    name, policy = short(volume.name), state.volume_policies.get(volume.name)
-    if volume.type != "local" or volume.snapshot or volume.node_id not in (None, node_id):
-        return f"volume {name} is not a writable local volume of node {node_id}"
+    if volume is None:
+        return ""
     if volume.node_id is None:
+        policy = state.volume_policies.get(volume.name)
         needs_pool = policy is not None and policy.needs_pool and not can_have_pool(state, node_id)
         return f"volume {name} needs a storage pool, which node {node_id} lacks" if needs_pool else ""
-    return "" if find_pending_transfer(state, volume.name) is None else f"volume {name} is being filled"
-
-
-def has_own_data(state: State, volume: Volume, task: Task) -> bool:
-    """Return whether a volume has data that the files of `task` must not replace. They become a kept copy instead."""
-    if volume.node_id is None:
-        return False
     users = (each for each in state.list_volume_users(volume.name) if each.wanted and not each.is_ended_attempt)
-    if any(each.node_id is not None for each in users):
-        return True
-    copy, earlier = find_live_copy(state, volume.name, volume.node_id), state.data_transfers.get(task.id)
+    if any(each.node_id is not None for each in users) or find_pending_transfer(state, volume.name) is not None:
+        return f"volume {name} is in use"
+    copy, earlier = find_live_copy(state, volume.name, node_id), state.data_transfers.get(task.id)
     lines = [each.line for each in (() if earlier is None else earlier.paths) if each.volume == volume.name]
-    return copy is None or not (copy.status == "new" or copy.line in lines)
+    is_new = volume.node_id == node_id and copy is not None and (copy.status == "new" or copy.line in lines)
+    return "" if is_new else f"volume {name} has data of its own"
+
+
+def _find_volume(state: State, task: Task, mount: VolumeMount) -> Volume | None:
+    return find_row(state, "volumes", state.specs[task.app, task.revision].namespace, short(mount.name))
 
 
 def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:

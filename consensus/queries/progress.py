@@ -180,6 +180,6 @@ def describe_hindrance(state: State, app: App, deployment: Deployment, seen: Pro
         elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
             keeper = "min_available"
     held = f", and no old replica stops first, since {keeper} does not allow that" if keeper else ""
-    until = format_utc(seen.deadline_at_s)
+    until = format_utc(int(seen.deadline_at_s))
     outcome = FAILURE_OUTCOMES[strategy.failure_action]
     return f"{unplaced.placement_message}{held}; awaited until {until}, then it {outcome}"

@@ -76,6 +76,7 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
         for row in state.data_transfers.values()
         if row.status == "pending" and row.task_id in state.tasks
         for each in row.paths
+        if row.fills(each.volume)
     }
     blocking = {}
     for task, written in writing:

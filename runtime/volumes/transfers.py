@@ -89,7 +89,9 @@ class DataTransfers:
                 problem = f"{each.path} cannot be copied into volume {name}: {error}"
                 log.warning("data_transfer_failed", task=row.task_id, reason=problem)
                 await self._record(row, problem)
-                discard = f"hivemind volume rm --force {each.volume}"
+                # Only a volume that was to be filled has no other data.
+                is_empty = row.fills(each.volume)
+                discard = f"hivemind volume rm --force {each.volume}" if is_empty else f"docker rm {engine_id[:12]}"
                 raise VolumeBusy(f"{problem}; the container is kept, unless you give up with `{discard}`") from error
         await self._record(row)
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import asdict, replace
 
 from api.deploy_engine.changes import Planned
+from api.deploy_engine.losses import warn_of_unmounted_volumes
 from api.deploy_engine.rollback_settings import choose_settings, list_changed_variables, list_volume_mounts
 from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.settings_store import load_deployed, load_version
@@ -59,7 +60,10 @@ async def undo_change(
     today = load_deployed(call, stack)
     rollback = await prepare_return(call, target, restores_added=chosen is None)
     settings = rollback.settings.settings or today
-    builds = list(_warn_of_builds(state, stack))
+    planned = rollback.plan.changes
+    old = {each.name: each.before for each in planned if isinstance(each.before, WorkloadSpec)}
+    new = {each.name: each.after for each in planned if isinstance(each.after, WorkloadSpec)}
+    warnings = [*warn_of_unmounted_volumes(state, stack, old, new), *_warn_of_builds(state, stack)]
     done = await deploy_rollback(call, rollback, timeout_s, dry_run=dry_run)
     if undone is None:
         undoes, skips = f"Returns to {_name_deploy(call, target)}.", []
@@ -71,10 +75,10 @@ async def undo_change(
         message="Nothing was changed" if dry_run else "Stack rollback started",
         restores=target.number,
         undoes=undoes,
-        changes=list(_describe_changes(state, target, rollback.plan.changes, today, settings)),
+        changes=list(_describe_changes(state, target, planned, today, settings)),
         keeps=list(_describe_kept(settings, rollback.settings.kept)),
         skips=skips,
-        **asdict(replace(done, warnings=[*done.warnings, *builds])),
+        **asdict(replace(done, warnings=[*done.warnings, *warnings])),
     )
 
 

@@ -87,11 +87,11 @@ class Shop:
         patch = {"volumes": [{"name": "uploads", "mount_path": PATH}], **more}
         return self.ask("PATCH", "/stacks/shop/settings", {"services": {"web": {"patch": patch}}})["warnings"]
 
-    def settle(self, status):
-        """Return the stack's message once it has no deploy, `status` and one container."""
+    def settle(self, status, containers=1):
+        """Return the stack's message once it has no deploy, `status` and that many containers."""
         read = partial(self.ask, "GET", "/stacks/shop")
         wait_until(lambda: read()["summary"]["tone"] != "busy", 3000.0, lambda: str(read()), poll_s=2.0)
-        wait_until(lambda: len(self.list_containers()) == 1, 5.0, lambda: str(self.list_containers()))
+        wait_until(lambda: len(self.list_containers()) == containers, 5.0, lambda: str(self.list_containers()))
         summary = read()["summary"]
         assert summary["status"] == status, summary
         return summary["message"]
@@ -99,6 +99,14 @@ class Shop:
     def list_containers(self):
         found = (each for node in self.cluster.nodes for each in node.engine.containers.values())
         return [each for each in found if not each.name.endswith("_network")]
+
+    def list_kept(self):
+        return json.loads(self.cluster.cli(self.entry, "volume", "kept", "ls", "-n", "shop", "-o", "json").stdout)
+
+    def read_volumes(self):
+        """Return the files of all copies of all volumes."""
+        tops = (node.engine._find_volume(name) for node in self.cluster.nodes for name in node.engine.volumes)
+        return {file.name: file.read_bytes() for top in tops for file in top.iterdir()}
 
     def unmount(self):
         return self.ask("PATCH", "/stacks/shop/settings", {"services": {"web": {"unset": ["volumes"]}}})["warnings"]
@@ -143,13 +151,11 @@ def test_files_from_the_time_without_the_volume_become_a_kept_copy(start, writte
     assert "no longer has the files of volume uploads at /app/uploads" in shop.unmount()[0]
     shop.settle("running")
     shop.read_files().update(written)
-    assert "become a kept copy" in shop.mount()[0]
+    assert "has data of its own" in shop.mount()[0]
     shop.settle("running")
     assert shop.read_files() == {"a": b"one"}
     time.sleep(120)
-    files = (file for name in shop.node.engine.volumes for file in shop.node.engine._find_volume(name).iterdir())
-    assert {file.name: file.read_bytes() for file in files} == {"a": b"one"} | written
-    assert ("uploads" in shop.run("volume", "kept", "ls", "-n", "shop")) == bool(written)
+    assert (shop.read_volumes(), len(shop.list_kept())) == ({"a": b"one"} | written, len(written))
 
 
 @pytest.mark.parametrize(
@@ -217,12 +223,29 @@ def test_a_successor_that_needs_what_the_old_container_holds_gets_the_files(star
     assert ("older data of its anonymous volume" in shop.unmount()[0]) == (more == {"volumes": [PATH]})
 
 
-@pytest.mark.soak
-def test_several_replicas_get_a_warning_and_no_copy(start):
-    shop = start(deploy={"replicas": 2})
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
+def test_each_of_several_replicas_leaves_a_kept_copy(start, nodes):
+    shop = start(nodes=nodes, deploy={"replicas": 3})
+    for name, layer in shop.layers.items():
+        layer[name] = b"own"
+    written = {name: data for layer in shop.layers.values() for name, data in layer.items()}
     assert "are not copied into volume uploads" in shop.mount()[0]
-    time.sleep(60)
-    assert not shop.is_copying
+    wait_until(lambda: len(shop.list_kept()) == 3, 300.0, "three kept copies", poll_s=10.0)
+    shop.settle("running", containers=3)
+    assert shop.read_volumes() == written
+
+
+@pytest.mark.soak
+def test_a_rollback_that_mounts_a_volume_of_the_files_again_keeps_the_files_of_the_container(start, tmp_path):
+    shop, file = start(), tmp_path / "compose.yaml"
+    file.write_text(file.read_text().replace('"command"', f'"volumes": ["other:{PATH}"], "command"'))
+    shop.run("stack", "deploy", "-f", str(file))
+    assert f"no longer has the files of volume other at {PATH}" in shop.run("rollback", "shop")
+    shop.settle("running")
+    shop.read_files()["b"] = b"two"
+    shop.run("rollback", "shop")
+    shop.settle("running")
+    assert (shop.read_files(), shop.read_volumes()) == ({}, {"b": b"two"})
 
 
 @pytest.mark.soak

@@ -200,6 +200,21 @@ def test_a_setting_replaces_the_manual_change_of_its_field(shop):
 
 
 @soak
+def test_a_rollback_undoes_a_redirect_of_a_domain_that_served(shop):
+    def list_redirects():
+        return [each.get("redirect") for each in shop.app()["routes"]]
+
+    shop.deploy(1, **{"x-hivemind": {"routes": [{"domain": shop.domain}]}})
+    set_fields(shop, "web", "--redirect", f"{shop.domain}=elsewhere.test")
+    (redirect,) = list_redirects()
+    shop.run("rollback", shop.name)
+    assert (bool(redirect), list_redirects()) == (True, [None])
+    shop.run("rollback", shop.name)
+    assert list_redirects() == [redirect]
+    assert "expected a service of stack" in set_fields(shop, "wbe", fails=True)
+
+
+@soak
 def test_removing_a_guarded_route_of_the_files_exposes_nothing(shop):
     routes = [{"domain": shop.domain}, {"domain": shop.domain, "path": "/admin", "allow_from": ["10.0.0.0/8"]}]
     shop.deploy(1, **{"x-hivemind": {"routes": routes}})

@@ -81,10 +81,20 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
     """
     stack, name = _locate(session, stack, name)
     if not make_change({}, **options):
+        _require_service(session, stack, name)
         show(session.output, list(_list_settings(session, fetch_settings(session, stack), name)), _COLUMNS)
         return
     change = make_change(_fetch_spec(session.in_namespace(stack), name), **options)
     change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)
+
+
+def _require_service(session: Session, stack: str, name: str) -> None:
+    """Refuse a misspelt name. Before the first deploy, any name may be right."""
+    detail = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}"))
+    names = sorted(each["name"].rpartition("/")[2] for each in (*detail["services"], *detail.get("jobs", ())))
+    is_saved = any(each["name"] == name for each in fetch_settings(session, stack)["services"])
+    if names and name not in names and not is_saved:
+        raise click.UsageError(f"expected a service of stack {stack} ({', '.join(names)}), got {name!r}")
 
 
 def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
@@ -153,7 +163,7 @@ def unset(
     if "extends" in fields:
         raise click.UsageError(f"{name} cannot run without the service that it extends; --all deletes it")
     parts = (each.partition(".") for each in fields)
-    change: dict[str, Any] = {"unset": [field.replace("-", "_") + dot + key for field, dot, key in parts]}
+    change: dict[str, Any] = {"unset": [field.replace("-", "_") + dot + _trim_path(key) for field, dot, key in parts]}
     if is_all:
         settings = fetch_settings(session, stack)
         if any(each["name"] == name for each in settings["databases"]):
@@ -161,12 +171,17 @@ def unset(
         is_added = any(each["name"] == name and (each["spec"] or each.get("extends")) for each in settings["services"])
         saved = [each["field"] for each in _list_settings(session, settings, name)]
         if not (is_added or saved):
+            _require_service(session, stack, name)
             print_remark(f"Service {name} of stack {stack} has no settings.")
             return
         change = {"spec": None} if is_added else {"unset": saved}
     if may_ask(yes=yes) and any(each.partition(".")[0] == "volumes" for each in change.get("unset", ())):
         _confirm_unmount(session, stack, {"services": {name: change}})
     change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)
+
+
+def _trim_path(key: str) -> str:
+    return key.rstrip("/") or key if key.startswith("/") else key
 
 
 def _confirm_unmount(session: Session, stack: str, changes: Mapping[str, Any]) -> None:
