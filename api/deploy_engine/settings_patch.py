@@ -10,6 +10,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from api.deploy_engine.build_changes import BuildChange
 from api.deploy_engine.route_guards import inherit_guards
 from api.deploy_engine.submission import Timeout
 from api.deploy_engine.wanted import OWNER_LABELS
@@ -131,23 +132,30 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     Attributes:
         variables: fill ``${NAME}`` in the stack's files, and stand in for ``.env``. Null removes one.
         services: by name.
+        build: for a project without a compose file. It takes effect with the next build.
         dry_run: whether to return the changes without making them.
         timeout: as for a deploy.
     """
 
     variables: VariableChanges = {}
     services: dict[Name, ServiceChange] = {}
+    build: BuildChange = BuildChange()
     dry_run: bool = False
     timeout: Timeout | None = None
 
     @property
+    def needs_deploy(self) -> bool:
+        """Whether the change concerns running services, and not only the next build."""
+        return bool(self.variables) or any(each != ServiceChange() for each in self.services.values())
+
+    @property
     def is_empty(self) -> bool:
-        return not self.variables and all(each == ServiceChange() for each in self.services.values())
+        return not (self.needs_deploy or self.build.list_fields())
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""
         if self.is_empty:
-            yield "variables", "expected at least one change here or in `services`"
+            yield "variables", "expected at least one change here, in `services` or in `build`"
         yield from _list_variable_problems(self.variables)
         for name, given in self.variables.items():
             is_secret = isinstance(given, VariableChange) and given.secret
@@ -235,7 +243,11 @@ def patch_settings(settings: StackSettings, body: StackSettingsChange) -> StackS
     variables = _patch_variables(settings.variables, body.variables, settings.shared_variables)
     changed = {f"secret_variables.{name}" for name in body.variables}
     unreadable = {field: error for field, error in settings.unreadable.items() if field not in changed}
-    return replace(settings, variables=variables, services=services, unreadable=unreadable).compact()
+    build = body.build.apply_to(settings.build)
+    result = replace(settings, variables=variables, services=services, unreadable=unreadable, build=build)
+    # A later variable of the same name must not reach builds unnoticed.
+    gone = settings.build_secrets.keys() - result.build_secrets.keys() - body.build.secrets.keys()
+    return replace(result, build=BuildChange(secrets=dict.fromkeys(gone, False)).apply_to(build)).compact()
 
 
 def _list_new_routes(change: ServiceChange) -> list[HttpRoute]:
@@ -295,6 +307,7 @@ def _patch_variables(
 def describe_changes(body: StackSettingsChange) -> Iterator[str]:
     """Yield the changed settings for the stack's history, without values."""
     yield from (f"variable {name}" for name in body.variables)
+    yield from ("build secrets" if name == "secrets" else name for name in body.build.list_fields())
     for service, change in body.services.items():
         is_added = change.spec is not UNSET or change.extends is not None
         yield from [f"{'database' if change.database else 'service'} {service}"] * is_added

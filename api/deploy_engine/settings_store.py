@@ -238,7 +238,8 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
         )
         for name, each in production.services.items()
     }
-    return StackSettings(services=services).compact()
+    # The build secrets are only names, which the preview's own variables and databases fill.
+    return StackSettings(services=services, build=production.build).compact()
 
 
 def _select_field(entry: FieldValue) -> FieldValue | None:
@@ -274,7 +275,8 @@ def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: i
 
 def has_own_input(settings: StackSettings) -> bool:
     """Return whether the settings have more than a pipeline shows."""
-    return bool(settings.services) or any(each.is_secret and not each.secret for each in settings.variables.values())
+    has_secret = any(each.is_secret and not each.secret for each in settings.variables.values())
+    return bool(settings.services or settings.build.digest) or has_secret
 
 
 def plan_settings(

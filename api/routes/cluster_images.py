@@ -16,6 +16,7 @@ from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.compose.build_references import fill_build, list_texts
+from api.formats.compose.build_secret_values import add_secrets_digest, list_build_passwords
 from api.formats.compose.stored_variables import list_secret_variables
 from api.http.body import explain
 from api.http.byte_body import LongBody
@@ -121,7 +122,8 @@ async def build(call: Call) -> Stream:
     With the parameter `options_in_body`, the options are a line of JSON before all of these.
 
     References to the secret variables of the namespace's stack get their values, in secrets, options and image names.
-    That needs the permission `apps:update`, too.
+    That needs the permission `apps:update`, too. The argument `HIVEMIND_BUILD_SECRETS`, if given, gets a keyed digest
+    of the secrets, so that a new value repeats the steps after its declaration.
     """
     builder, pieces = call.deps.builder, _Body(call.pieces)
     fields = {
@@ -142,6 +144,7 @@ async def build(call: Call) -> Stream:
     if request.options.has_credentials:
         request = msgspec.structs.replace(request, credentials=await pieces.read_credentials())
     request, warnings = _resolve_references(call, request)
+    request = add_secrets_digest(request, call.deps.fingerprint_key())
     author = Author(call.identity, call.identity.without_run.reach(need))
     authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
     for image in request.images:
@@ -157,7 +160,9 @@ def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest
     texts, namespace = list_texts(request), request.namespace
     # Other builds must not depend on the stack's settings being readable.
     has_references = PREFIX.encode() in encode(texts)
-    variables = list_secret_variables(call, namespace) if has_references else []
+    variables = (
+        [*list_build_passwords(call, namespace), *list_secret_variables(call, namespace)] if has_references else []
+    )
     values = select_secret_values(call, namespace, texts, variables)
     request, warnings = fill_build(request, values)
     if problem := next(_list_problems(request.options), None):

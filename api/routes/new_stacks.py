@@ -25,7 +25,7 @@ from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
 from api.views.stack import has_members
 from api.views.stack_source import RepositoryInspectionBody
-from consensus.log.features import STACK_SETTINGS
+from consensus.log.features import BUILD_SETTINGS, STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.pipeline import PipelineSpec
@@ -56,11 +56,13 @@ class StackNameAnswer(Struct, frozen=True, kw_only=True):
     Attributes:
         domain: an unused name below the setting `domains.base`; null without that setting.
         has_settings: false until all nodes have version 0.7.0.
+        has_build_settings: false until all nodes have version 0.8.0.
     """
 
     is_taken: bool
     domain: str | None
     has_settings: bool
+    has_build_settings: bool = False
 
 
 class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
@@ -83,7 +85,14 @@ async def check_stack_name(call: Call) -> Response:
         names = (f"{make_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
         domain = next(each for each in names if each not in state.apps_by_domain and each != get_api_domain(state))
     is_taken = has_members(state, name)
-    return Response(StackNameAnswer(is_taken=is_taken, domain=domain, has_settings=has_settings))
+    return Response(
+        StackNameAnswer(
+            is_taken=is_taken,
+            domain=domain,
+            has_settings=has_settings,
+            has_build_settings=state.feature_level >= BUILD_SETTINGS,
+        )
+    )
 
 
 async def inspect_repository(call: Call) -> Response:
@@ -96,8 +105,11 @@ async def inspect_repository(call: Call) -> Response:
     for need in (_DEPLOY, SEE_ENV):
         call.identity.authorise_in(need, name)
     refuse_problems(body.problems())
-    images, variables = section_of(call.state.settings, BuildSettings), load_settings(call, name).file_variables
-    kind = await _find_method(call, name) if body.format == "auto" else body.format
+    images, settings = section_of(call.state.settings, BuildSettings), load_settings(call, name)
+    build, kind = body.build.apply_to(settings.build), body.format
+    refuse_problems((f"build.{field}", text) for field, text in build.problems())
+    if kind == "auto":
+        kind = await _find_method(call, name) if build.build_method is None else "dockerfile"
     login = "" if body.repository_secret is None else _read_login(call, name, body.repository_secret)
     host_keys = parse_host_keys(body.host_key) if body.host_key else []
     # Each checkout takes disk space.
@@ -113,7 +125,13 @@ async def inspect_repository(call: Call) -> Response:
                 branch = body.branch or default
                 commit_hash, message = await _check_out(repository, branch, folder)
                 request = InspectionRequest(
-                    checkout=str(folder), path=body.path, format=kind, images=images, variables=dict(variables)
+                    checkout=str(folder),
+                    path=body.path,
+                    format=kind,
+                    images=images,
+                    variables=settings.file_variables,
+                    stack=name,
+                    build=build,
                 )
                 found = asdict(await call.deps.inspect_checkout(request))
             except CheckoutFailed as error:

@@ -20,6 +20,8 @@ from consensus.model.build_settings import BuildSettings
 from consensus.model.missing_database import URL_ENGINES
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
+from consensus.model.stack_build import StackBuild
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_settings_version
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.tables import list_labelled
@@ -35,6 +37,8 @@ class StackVariablesAnswer(Struct, frozen=True):
         has_own_files: whether the stack has services from files that were not generated.
         unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
             deploy of the files, because a running app may not need them.
+        build: the stack's build settings.
+        build_secrets: the values for `build.secrets`, as in `variables`.
     """
 
     variables: dict[str, str]
@@ -42,12 +46,15 @@ class StackVariablesAnswer(Struct, frozen=True):
     has_own_files: bool = False
     database_variables: dict[str, str] = {}
     unset_database_urls: list[str] = []
+    build: StackBuild = StackBuild()
+    build_secrets: dict[str, str] = {}
 
 
 async def get_stack_settings(call: Call) -> Response:
     """Get the variables, routes and other settings of a stack, each with its source. Secret values are null."""
     name = call.path["stack_name"]
-    if not (call.identity.reach(SEE_ENV).holds(name) and find_settings_version(call.state, name)):
+    exists = find_settings_version(call.state, name) or find_stack_pipeline(call.state, name) is not None
+    if not (call.identity.reach(SEE_ENV).holds(name) and exists):
         require_visible_apps(call)
     call.identity.authorise_in(SEE_ENV, name)
     return Response(await describe_settings(call, name))
@@ -57,6 +64,7 @@ async def update_stack_settings(call: Call) -> Response:
     """Change the settings of a stack, which every later deploy keeps, and deploy them atomically.
 
     The deploy has the running source and images. A stack that does not exist yet gets them with its first deploy.
+    Build settings are only stored, for the next build.
     """
     body = await call.decode_body(StackSettingsChange)
     name = parse_stack_name(call.path["stack_name"])
@@ -84,7 +92,9 @@ async def get_stack_variables(call: Call) -> Response:
     # Older clients would pass a database's password on to every service that reads `.env`.
     variables, of_databases = settings.file_variables, settings.database_variables
     own = {key: text for key, text in variables.items() if key not in of_databases or key in settings.all_variables}
-    return Response(StackVariablesAnswer(own, images, has_own_files, of_databases, unset))
+    return Response(
+        StackVariablesAnswer(own, images, has_own_files, of_databases, unset, settings.build, settings.build_secrets)
+    )
 
 
 ROUTES = (

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from api.deploy_engine.build_changes import BuildChange
 from api.views.owner import name_owner
 from api.views.pipeline_run import message_of
 from consensus.apply.pipeline_run import runs_of
@@ -26,6 +27,7 @@ class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown
 
     Attributes:
         branch: by default, the repository's default branch.
+        build: changes to the stack's build settings, to see their effect.
     """
 
     repository_url: Annotated[str, Meta(min_length=1, max_length=2048)]
@@ -34,6 +36,7 @@ class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown
     branch: Annotated[str, Meta(max_length=255)] = ""
     path: Annotated[str, Meta(max_length=1024)] = ""
     format: StackFormat = "auto"
+    build: BuildChange = BuildChange()
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""

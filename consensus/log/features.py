@@ -473,6 +473,8 @@ ONE_VARIABLE_STORE = 8
 """The settings of a git stack have all its variables, and the fields of its pipeline only show them."""
 FIELD_SETTINGS = 8
 """A stack's settings can have any field of a service, and services that extend others. Older nodes would drop both."""
+BUILD_SETTINGS = 8
+"""A stack's settings can say how it is built. Older nodes would drop that."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,

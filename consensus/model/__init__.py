@@ -47,6 +47,7 @@ stack_settings.py    what users have set for a stack outside of its files
 stack_state.py       the current deploy of a stack
 stack_rendering.py   the source of a stack, and the specs that were rendered from it
 spec_merge.py        compares and merges specs field by field
+stack_build.py       the build settings of a stack without a compose file
 spec_patch.py        merge patches on specs, for the settings of stacks
 adoption.py          the adoption of a compose project by a deploy
 stack_checkpoint.py  what the last deploy of a stack has replaced

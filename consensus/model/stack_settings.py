@@ -14,16 +14,18 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_logins import Engine as Engine
-from consensus.model.database_variables import expand_names, map_database_variables
+from consensus.model.database_variables import FALLBACK_PREFIX, expand_names, map_database_variables
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import PREFIX, list_references
 from consensus.model.spec_merge import identify_route
 from consensus.model.spec_patch import FieldValue
+from consensus.model.stack_build import StackBuild
 
 T = TypeVar("T")
 SETTINGS_SECRET = "hivemind.settings"
 Amount = int | float | str
+_NO_BUILD = StackBuild()
 
 
 class Variable(Struct, frozen=True, omit_defaults=True):
@@ -149,6 +151,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         hidden: by service. Each render computes it. It is stored only for version 0.7.0, and to import its deploys.
         first_git_variables: those of a git stack when it got its first settings. Earlier deploys name no version.
         retained_images: those of removed databases, whose data may need them again.
+        build: for a project without a compose file. Builds read these settings, and renders do not.
     """
 
     variables: dict[str, Variable] = {}
@@ -161,6 +164,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     hidden: dict[str, FileValues] = {}
     first_git_variables: dict[str, str] = {}
     retained_images: dict[str, str] = {}
+    build: StackBuild = _NO_BUILD
 
     @property
     def databases(self) -> dict[str, AddedDatabase]:
@@ -216,6 +220,17 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.database_variables | {name: write(name, each) for name, each in own if not each.expands}
 
     @property
+    def build_secrets(self) -> dict[str, str]:
+        """The values of the build secrets that have one, as the services get them. Secret parts are references."""
+        known = self.file_variables
+
+        def find(name: str) -> str | None:
+            is_own = name in self.variables and self.variables[name].overrides_database
+            return known.get(name) if is_own else known.get(FALLBACK_PREFIX + name, known.get(name))
+
+        return {name: text for name in self.build.secrets if (text := find(name)) is not None}
+
+    @property
     def git_secret_values(self) -> dict[str, str]:
         """The values of the variables that come from named secrets. Deploys from git read the files with them."""
         return {
@@ -268,7 +283,9 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the settings without empty entries."""
         services = {name: each for name, each in self.services.items() if each != _NO_SETTINGS}
         hidden = {name: each for name, each in self.hidden.items() if each != FileValues()}
-        return replace(self, services=services, hidden=hidden)
+        # Encoding omits a default only if it is the same object.
+        build = _NO_BUILD if self.build == _NO_BUILD else self.build
+        return replace(self, services=services, hidden=hidden, build=build)
 
 
 _NO_SETTINGS = ServiceSettings()

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from api.formats.compose.loader.built_images import is_remote, name_image
 from api.formats.compose.loader.references import has_reference
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
+from consensus.model.stack_build import SECRETS_ARGUMENT
 from hivemind.deploying.build_context import Context, read_context
 from hivemind.deploying.build_keys import check_keys, list_ignored, parse_options, read_credentials
 from hivemind.deploying.clones import Clones
@@ -41,6 +42,7 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
         source: a digest of the files of the contexts, or of their commit. Values of secrets do not count.
         named: the folders of `additional_contexts` that the Dockerfile uses.
         bases: the images that it is built from, with their tags.
+        advice: what the error of a failed build adds.
     """
 
     service: str
@@ -53,6 +55,7 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
     always: bool
     named: dict[str, Context]
     read_credentials: Callable[[], dict[str, Any]]
+    advice: str = ""
 
     @property
     def names(self) -> list[str]:
@@ -166,9 +169,12 @@ def _read_build(
         bases=sorted(bases),
         options=options,
         # Only the cluster knows whether the value of a reference has changed. The builder's cache keeps this short.
-        always=service.get("pull_policy") == "build" or has_reference(json.dumps([image, tags, options])),
+        always=service.get("pull_policy") == "build"
+        or SECRETS_ARGUMENT in args
+        or has_reference(json.dumps([image, tags, options])),
         named=contexts,
         read_credentials=partial(read_credentials, place, given, project, report),
+        advice=project.build_advice,
     )
 
 
@@ -233,7 +239,7 @@ def build_all(connection: Connection, builds: Collection[ServiceBuild], report: 
         build, images = group[0], [image for each in group for image in (each.image, *each.tags)]
         labels = {**build.options.get("labels", {}), CONTEXT_LABEL: build.fingerprint(digests)}
         options = {**build.options, "labels": labels}
-        run = partial(run_build, named=build.named, credentials=build.read_credentials())
+        run = partial(run_build, named=build.named, credentials=build.read_credentials(), advice=build.advice)
         digest = connection.run(partial(run, build.context, images, options, report))
         digests |= dict.fromkeys(map(tagged, images), digest)
 

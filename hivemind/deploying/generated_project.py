@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import asdict
+
+from consensus.model.stack_build import StackBuild
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.stack_inputs import StackInputs
 
@@ -25,6 +29,7 @@ def is_application_folder(folder: Path) -> bool:
 
 
 def generate(
+    stack: str,
     folder: Path,
     read: Callable[[Path], bytes],
     inputs: StackInputs,
@@ -42,15 +47,49 @@ def generate(
     from api.formats.detection.generation import generate_project
 
     try:
-        of_file = read_project_variables(folder, None, read, {**variables, **inputs.variables})
+        env_files = [] if inputs.build.ignore_env_file else None
+        of_file = read_project_variables(folder, env_files, read, {**variables, **inputs.variables})
         passed_on = variables.keys() - inputs.variables.keys()
         own = {name: text for name, text in inputs.variables.items() if name not in git_secrets}
         others = {**of_file, **variables, **inputs.variables}
-        return generate_project(Folder(folder, read), inputs.base_images, own, others, passed_on)
+        return generate_project(
+            Folder(folder, read),
+            inputs.base_images,
+            own,
+            others,
+            passed_on,
+            settings=inputs.build,
+            secrets=inputs.build_secrets,
+            stack=stack,
+        )
     except (ComposeError, DetectionError) as error:
         raise InvalidInput(str(error)) from None
     except OSError as error:
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
+
+
+def describe_guesses(stack: str, generated: Generated, settings: StackBuild) -> list[str]:
+    """Return the lines that say how the project is built, where each value comes from, and how to correct it."""
+    from api.formats.detection.generation import name_set_command
+
+    recipe, port = generated.recipe, generated.port
+    lines = [f"detected: {recipe.summary}{'' if port is None else f'; service web listens on port {port}'}"]
+    for field, value in asdict(recipe.describe_build()).items():
+        if isinstance(value, str):
+            origin = "detected" if getattr(settings, field) is None else "set"
+            lines.append(f"  --{field.replace('_', '-')} {shlex.quote(value[:200])} ({origin})")
+    lines += [f"  --system-package {name} (set)" for name in settings.system_packages]
+    lines += [f"  build secrets: {', '.join(recipe.secrets)}"] * bool(recipe.secrets)
+    return [*lines, f"  to correct a value, give its flag to `{name_set_command(stack)}`, and deploy again"]
+
+
+def advise_failed_build(stack: str, generated: Generated) -> str:
+    """Return the sentence that names the variables which a build has not got; "" if there are none."""
+    from api.formats.detection.generation import name_env_command
+    from api.formats.detection.recipe import join_names
+
+    advice = f"if it needs one, run `{name_env_command(stack)} NAME`"
+    return f"the build did not get {join_names(generated.withheld, 30)}; {advice}" if generated.withheld else ""
 
 
 def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
@@ -82,19 +121,18 @@ def require_application(folder: Path) -> None:
         raise InvalidInput("this directory has manifests, and no compose.yaml: use `hivemind apply -f .`")
 
 
-def warn_of_env_file(names: Collection[str]) -> list[str]:
+def warn_of_env_file(stack: str, names: Collection[str]) -> list[str]:
     """Return the warning that lists the variables which a deploy takes from ``.env``."""
     from api.formats.detection.generation import describe_env_file
 
-    return describe_env_file(names)
+    return describe_env_file(names, stack)
 
 
 def warn_of_unused_application(
     folder: Path, read: Callable[[Path], bytes], document: Mapping[str, Any], command: str
 ) -> list[str]:
     """Return a warning if the compose project `document` leaves out the application, which `command` would deploy."""
-    from api.formats.detection.candidates import describe_unused_application
+    from api.formats.detection.candidates import describe_unused, find_unused_application
     from api.formats.detection.folder import Folder
 
-    unused = describe_unused_application(Folder(folder, read), document)
-    return [f"{unused}; `{command}` deploys it instead"] if unused else []
+    return describe_unused(find_unused_application(Folder(folder, read), document), "the compose file", f"`{command}`")

@@ -33,10 +33,11 @@ async def run_build(
     *,
     named: Mapping[str, Context] = {},
     credentials: Mapping[str, Any] = {},
+    advice: str = "",
 ) -> str:
     """Build an image, and report its log. Returns the digest. `named` are the further contexts.
 
-    Raises DeployError if the build fails, and ClientError.
+    Raises DeployError if the build fails, with `advice` at its end, and ClientError.
     """
     options = {**options, "contexts": list(named), "has_credentials": bool(credentials)}
     wanted = {name: value for name, value in options.items() if value}
@@ -79,7 +80,8 @@ async def run_build(
             ) from None
         last = await send(options_in_body=False)
     if "digest" not in last:
-        raise DeployError(f"{images[0]} was not built: {last.get('error', 'the response ended early')}")
+        reason = "; ".join(filter(None, (last["error"], advice))) if "error" in last else "the response ended early"
+        raise DeployError(f"{images[0]} was not built: {reason}")
     return str(last["digest"])
 
 

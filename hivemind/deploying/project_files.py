@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +18,8 @@ from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.generated_project import (
+    advise_failed_build,
+    describe_guesses,
     explain_missing_databases,
     generate,
     require_application,
@@ -98,34 +101,44 @@ def read_project(
     try:
         is_build = application.is_certain or application.is_chosen
         chosen = [] if is_build else list(files) or list_default_files(environment)
-        inputs, generated = StackInputs(), None
+        here, inputs, generated = Path.cwd(), StackInputs(), None
         if not chosen:
-            here, name = Path.cwd(), name or name_folder(Path.cwd())
+            name = name or name_folder(here)
+        elif connection is not None:
+            name = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
+        if connection is not None and name:
+            inputs = fetch_stack_variables(connection, name)
+        if inputs.build.build_method is not None and not files:
+            is_build, chosen = True, []
+        dot_env = (chosen[0].absolute().parent if chosen else here) / ".env"
+        # An explicit --env-file wins over the setting.
+        if ignores_env := inputs.build.ignore_env_file and dot_env not in (each.absolute() for each in env_files):
+            contents[dot_env] = contents[Path(os.path.abspath(dot_env))] = b""
+        if not chosen:
+            assert name
             if not is_build:
                 require_application(here)
             if not application.is_certain:
                 # No file asks for the shell's variables, so they do not count.
                 environment = variables = read_project_variables(here, env_files, remembered)
-            inputs = inputs if connection is None else fetch_stack_variables(connection, name)
             chosen = [here / FILE_NAMES[0]]
-            generated = generate(here, read_for_detection, inputs, variables, secret_values)
+            generated = generate(name, here, read_for_detection, inputs, variables, secret_values)
             if connection is not None and not application.may_replace:
                 _refuse_replacement(connection, name, inputs)
             contents[chosen[0]] = generated.compose.encode()
-            port = "" if generated.port is None else f"; service web listens on port {generated.port}"
-            report(Notice(f"detected: {generated.recipe.summary}{port}"))
+            for line in describe_guesses(name, generated, inputs.build):
+                report(Notice(line))
+            if application.is_chosen and inputs.build.build_method is None and list_default_files({}):
+                command = f"hivemind set web -n {name} --build-method {generated.recipe.method}"
+                report(Notice(f"note: later deploys use the compose file again, unless you run `{command}`"))
             of_file = read_project_variables(here, None, remembered, {**variables, **inputs.variables})
             unset = set(inputs.unset_database_urls).difference(variables, of_file)
             overridden = {*inputs.variables, *(variables if application.is_certain else ())}
-            from_env = warn_of_env_file(of_file.keys() - overridden)
+            from_env = warn_of_env_file(name, of_file.keys() - overridden)
             for warning in (*generated.warnings, *from_env, *explain_missing_databases(name, here, unset)):
                 report(DeployWarning(warning))
-        elif connection is not None:
-            name = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
-            inputs = fetch_stack_variables(connection, name)
-        dot_env = chosen[0].absolute().parent / ".env"
         passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]
-        if passed_on and not os.path.lexists(dot_env):
+        if passed_on and (ignores_env or not os.path.lexists(dot_env)):
             # A name without a value passes the variable on.
             contents[dot_env] = "".join(f"{each}\n" for each in passed_on).encode()
         project = load(
@@ -156,6 +169,10 @@ def read_project(
             drop_build_secrets(project), folder, are_folders, in_place=in_place, open_secret=decrypt
         )
         project = replace(embedded, build_secrets=make_secret_readers(project, decrypt))
+        if generated is not None:
+            # The stack's variables lack the URLs of added databases.
+            readers = {key: partial(str.encode, text) for key, text in inputs.build_secrets.items()}
+            project = replace(project, build_secrets=readers, build_advice=advise_failed_build(project.name, generated))
         source = collect_sources(
             project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
         )
@@ -173,6 +190,9 @@ def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs)
         raise InvalidInput(
             f"stack {stack} was deployed from files that this folder lacks, so building the folder would replace its"
             " services: bring the files back, or confirm with --prune"
+            if inputs.build.build_method is None
+            else f"stack {stack} was deployed from other files, whose services its build method would replace: confirm"
+            f" with --prune, or run `hivemind unset web -n {stack} build_method`"
         )
 
 

@@ -7,6 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.build_settings import BuildSettings
+from consensus.model.stack_build import StackBuild
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection
@@ -19,6 +20,8 @@ class StackInputs(Struct, frozen=True):
     base_images: BuildSettings = BuildSettings()
     has_own_files: bool | None = None
     unset_database_urls: tuple[str, ...] = ()
+    build: StackBuild = StackBuild()
+    build_secrets: dict[str, str] = {}
 
 
 def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:

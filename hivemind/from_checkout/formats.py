@@ -13,7 +13,7 @@ import click
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
 from api.formats.compose.loader.references import has_reference
-from api.formats.detection.candidates import describe_application
+from api.formats.detection.candidates import describe_unused, find_application
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format, list_manifests
 from api.formats.detection.generation import describe_env_file
@@ -73,17 +73,19 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
     except DetectionError as error:
         raise InvalidInput(str(error)) from None
     chosen = _OTHER_FORMATS.get(kind) if _is_detected(request) else None
-    if chosen and (unused := describe_application(Folder(folder, checkout.read), chosen)):
-        warn(f"{unused}; `hivemind stack deploy {request.stack} --type dockerfile` deploys it instead")
-    variables = request.variables | fetch_stack_variables(connection, request.stack).variables
+    remedy = f"`hivemind stack deploy {request.stack} --type dockerfile`"
+    for text in describe_unused(find_application(Folder(folder, checkout.read)), chosen, remedy) if chosen else ():
+        warn(text)
+    inputs = fetch_stack_variables(connection, request.stack)
+    variables, ignores_env = request.variables | inputs.variables, inputs.build.ignore_env_file
     # The variables may have changed since the node has read the secrets.
     secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
     match kind:
         case "dockerfile":
-            submission = _deploy_project(connection, request, checkout, [], variables)
+            submission = _deploy_project(connection, request, checkout, [], variables, ignores_env=ignores_env)
         case "compose":
             files = files or _find_compose_files(checkout, folder, request, variables | secrets)
-            submission = _deploy_project(connection, request, checkout, files, variables)
+            submission = _deploy_project(connection, request, checkout, files, variables, ignores_env=ignores_env)
         case "helm":
             submission = _deploy_chart(connection, request, folder, files, variables | secrets)
         case _:
@@ -128,13 +130,17 @@ def _deploy_project(
     checkout: Checkout,
     files: Sequence[Path],
     variables: dict[str, str],
+    *,
+    ignores_env: bool,
 ) -> Submission:
-    """Without `files`, this builds the working directory."""
+    """Without `files`, this builds the working directory. `ignores_env`: whether a setting ignores ``.env``."""
     files = [Path(os.path.normpath(file)) for file in files]
     folder = files[0].parent if files else Path.cwd()
     # Many projects have their own TAG in `.env`, which a variable of the environment would override.
     given = request.commit_variables | variables
-    own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | variables
+    own = dict(variables)
+    if not ignores_env:
+        own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | own
     of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
         request.stack,
@@ -155,7 +161,7 @@ def _deploy_project(
     if files:
         used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
         used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
-        for text in describe_env_file(used.intersection(own).difference(variables)):
+        for text in describe_env_file(used.intersection(own).difference(variables), request.stack):
             click.echo(text)
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)

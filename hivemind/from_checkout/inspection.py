@@ -27,7 +27,7 @@ def main() -> None:
     root = Path(request.checkout)
     confinement.confine(root, None, None)
     try:
-        found = describe_checkout(root, request.path, request.format, request.images, request.variables)
+        found = describe_checkout(request)
         output = msgspec.msgpack.encode(found)
     except MemoryError:
         output = b""

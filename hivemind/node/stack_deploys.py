@@ -144,7 +144,11 @@ class StackDeploys:
         state = self._fsm.state
         stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
         stored = StoredMethods(state, stack, settings, self._open_secret)
-        choose = partial(choose_method, names_compose_file="COMPOSE_FILE" in settings.all_variables)
+        choose = partial(
+            choose_method,
+            names_compose_file="COMPOSE_FILE" in settings.all_variables,
+            has_build_method=settings.build.build_method is not None,
+        )
         try:
             choice = await trio.to_thread.run_sync(choose, pipeline, run, root, stored)
         except (MethodChanged, SecretUnavailable) as error:

@@ -71,7 +71,7 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
         bases: the images that its Dockerfile names.
         base_platforms: those of the bases that are not for the build's platform; "" is the node's own.
         confined: whether its author has rights only in some namespaces, and so none to what the node itself reaches.
-        masked: the values of the secret variables in its arguments, which the log must not show.
+        masked: the values of the secret variables in its arguments and secrets, which the log must not show.
     """
 
     namespace: str

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
+from consensus.model.stack_build import SECRETS_ARGUMENT
 from runtime.builds.credentials import LogMask
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
@@ -91,3 +92,35 @@ async def test_a_user_who_may_not_change_apps_gets_no_value(world: Any) -> None:
     assert (status, "apps:update" in answer) == (403, True)
     deployer = await scoped(world, ("*", "apps", "namespace/shop"), name="deployer")
     assert (await build(deployer, secret=REFERENCE.encode()))[0] == 200
+
+
+async def test_builds_get_only_the_chosen_secrets_and_previews_their_own(world: Any, admin: Client) -> None:
+    async def choose(**secrets: bool) -> int:
+        return (await admin.send("PATCH", "/stacks/shop/settings", {"build": {"secrets": secrets}}))[0]
+
+    async def fetch_secrets(stack: str = "shop") -> dict[str, str]:
+        return dict((await admin.get(f"/stacks/{stack}/variables"))["build_secrets"])
+
+    async def resolve(stack: str, text: str) -> tuple[str, str]:
+        assert (await build(admin, namespace=stack, secret=text.encode(), args={SECRETS_ARGUMENT: "1"}))[0] == 200
+        request = world.builder.request
+        return request.credentials.secrets["npm"].decode(), request.options.args[SECRETS_ARGUMENT]
+
+    shop = await Shop(world, admin).open()
+    await must(admin, "PATCH", "/stacks/shop/settings", {"services": {"db": {"database": {"engine": "postgres"}}}})
+    url = "postgresql://postgres:$(HIVEMIND_SECRET_PASSWORD_OF_DB)@db:5432/postgres"
+    assert (await fetch_secrets(), (await build(admin, secret=url.encode()))[0]) == ({}, 400)
+    assert [await choose(NONE=True), await choose(NODE_ENV=True)] == [404, 400]
+    assert await choose(TOKEN=True, DATABASE_URL=True) == 200
+    assert await fetch_secrets() == {"TOKEN": REFERENCE, "DATABASE_URL": url}
+    filled, digest = await resolve("shop", url)
+    password = filled.split(":")[2].partition("@")[0]
+    assert LogMask(world.builder.request.credentials, world.builder.request.masked).apply(password) == "***"
+    assert (await resolve("shop", url))[1] == digest != (await resolve("shop", f"{url}?a"))[1]
+
+    await shop.send(github(7))
+    assert await fetch_secrets("shop-pr-7") == {"DATABASE_URL": url}
+    assert password not in (await resolve("shop-pr-7", url))[0]
+
+    await must(admin, "PATCH", "/stacks/shop/settings", {"variables": {"TOKEN": None}})
+    assert (await admin.get("/stacks/shop/settings"))["build"] == {"secrets": ["DATABASE_URL"]}

@@ -32,13 +32,15 @@ def lay_out(root, *methods):
             (root / name).write_text(text)
 
 
-def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, **config):
+def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, is_set=False, **config):
     spec = PipelineSpec(repository_url="https://git.test/shop", stack_config=PipelineStack(**config))
     deployed = DeployedCommit(commit=Commit(), at_s=1.0, objects={})
     pipeline = Pipeline(name="shop", namespace="shop", spec=spec, deployed=deployed, updated_at_s=2.0 * is_edited)
     run = SimpleNamespace(reason="push" if rollback_to is None else "rollback", commit=Commit(hash="a" * 40))
     methods = SimpleNamespace(find_current=lambda: stored, find_for_commit=lambda _: rollback_to)
-    return choose_method(replace(pipeline, preview_of=preview_of), run, root, methods, names_compose_file=False)
+    return choose_method(
+        replace(pipeline, preview_of=preview_of), run, root, methods, names_compose_file=False, has_build_method=is_set
+    )
 
 
 @pytest.mark.parametrize("present", LAYOUTS, ids="+".join)
@@ -97,3 +99,10 @@ def test_the_files_of_other_methods_are_no_manifests(tmp_path):
     (tmp_path / "package.json").write_text("{}")
     (tmp_path / "compose.yaml").write_text("kind: Job")
     assert [path.name for path in list_manifests(Folder(tmp_path))] == ["compose.yaml", "web.yaml"]
+
+
+def test_a_build_method_in_the_settings_chooses_the_application(tmp_path):
+    lay_out(tmp_path, "compose")
+    assert [choose(tmp_path, stored, is_set=True).config.format for stored in ("", "compose")] == ["dockerfile"] * 2
+    assert choose(tmp_path, "compose", is_set=True, format="compose").config.format == "compose"
+    assert choose(tmp_path, "dockerfile", is_set=True, rollback_to="compose").config.format == "compose"

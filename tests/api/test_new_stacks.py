@@ -10,6 +10,7 @@ import pytest
 from api.formats.detection.description import InspectionRequest
 from api.formats.detection.inspection import describe_checkout
 from consensus.model.build_settings import BuildSettings
+from consensus.model.stack_build import StackBuild
 from hivemind.node.repository_inspection import inspect_checkout
 from runtime.user_urls import UserUrls
 from tests.api import conftest
@@ -55,6 +56,7 @@ async def test_a_tenants_operator_reads_a_private_repository_only_for_own_stacks
         ({"repository_secret": None}, "requires credentials"),
         ({"repository_secret": "none"}, "repository_secret: namespace 'shop' has no secret"),
         ({"path": "../a"}, "path: "),
+        ({"build": {"output_folder": "../a"}}, "build.output_folder: "),
         ({"repository_url": "file:///repository"}, "repository_url: expected a URL that begins with https://"),
     ):
         assert expected in (await inspect(**more))["message"]
@@ -87,9 +89,10 @@ async def test_a_server_that_deploys_may_not_reach_is_not_read(admin, tmp_path):
     assert (status, "allowed_targets" in error["message"], git.logins) == (400, True, []), error
 
 
-def describe(root, files, path=""):
+def describe(root, files, path="", **build):
     write_files(root, files)
-    return describe_checkout(root.resolve(), path, "auto", BuildSettings(), {"SET": "1"})
+    given = {"format": "auto", "images": BuildSettings(), "variables": {"SET": "1"}, "build": StackBuild(**build)}
+    return describe_checkout(InspectionRequest(checkout=str(root.resolve()), path=path, **given))
 
 
 def test_a_compose_project_lists_its_missing_variables_and_web_ports(tmp_path):
@@ -134,7 +137,12 @@ async def test_an_inspection_ends_at_its_limits(tmp_path, files, limits):
 
 
 async def test_a_free_name_is_offered_an_unused_domain(world, admin):
-    assert await admin.get("/stacks/shop/availability") == {"is_taken": False, "domain": None, "has_settings": True}
+    assert await admin.get("/stacks/shop/availability") == {
+        "is_taken": False,
+        "domain": None,
+        "has_settings": True,
+        "has_build_settings": True,
+    }
     assert (await admin.send("PUT", "/config/domains.base", {"value": "https://apps.test"}))[0] == 400
     assert (await admin.send("PUT", "/config/domains.base", {"value": "*.Apps.test"}))[0] == 200
     assert (await admin.get("/stacks/shop/availability"))["domain"] == "shop.apps.test"
@@ -152,3 +160,20 @@ async def test_a_stack_polls_until_it_has_a_webhook(world, admin):
     assert (get_pipeline(world).poll_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (60.0, "1m")
     assert (await admin.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] < 300
     assert (get_pipeline(world).poll_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (None, None)
+
+
+def test_an_inspection_shows_its_guesses_and_the_other_candidate(tmp_path):
+    app = {"package.json": '{"scripts": {"start": "node a.js"}}', ".env": "DEBUG=1\nPORT=81"}
+    found = describe(tmp_path / "both", {**app, "compose.yaml": "services: {db: {image: postgres}}"})
+    assert (found.method, found.application) == ("compose", "package.json: Node 24 with npm")
+    found = describe(tmp_path / "app", app, ignore_env_file=True, build_command="make")
+    assert (found.build.build_method, found.build.build_command, found.build.start_command) == (
+        "node",
+        "make",
+        "node a.js",
+    )
+    assert (found.web_ports[0].port, found.env_file_variables, found.missing_variables) == (
+        3000,
+        ["DEBUG", "PORT"],
+        ["DEBUG"],
+    )

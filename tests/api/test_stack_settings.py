@@ -90,6 +90,7 @@ async def test_older_nodes_get_only_the_settings_that_they_know(world: Any, admi
     for services in ({"web": {"patch": {"user": "7"}}}, {"worker": {"extends": "web"}}):
         status, error = await admin.send("PATCH", SETTINGS, {"services": services})
         assert (status, "needs feature level 8" in error["message"]) == (409, True)
+    assert (await admin.send("PATCH", SETTINGS, {"build": {"ignore_env_file": True}}))[0] == 409
     assert (await admin.send("PATCH", SETTINGS, {"services": {"web": {"patch": {"env": {"A": "b"}}}}}))[0] == 200
     assert (await admin.get(SETTINGS))["variables"][-1]["source"] == "setting"
 

@@ -83,6 +83,47 @@ def test_a_repository_is_read_before_it_is_deployed(site, page):
     expect(page.get_by_text("is detected as: Dockerfile")).to_be_visible(timeout=RUN_MS)
 
 
+def test_two_candidates_are_a_question_and_a_failed_build_is_corrected(site, page):
+    site.ask("PUT", "/config/builds.node_image", {"value": BUSYBOX_IMAGE})
+    compose = f"services: {{db: {{image: {BUSYBOX_IMAGE}}}}}"
+    manifest = '{"scripts": {"start": "node server.js"}}'
+    site.git.push("Both", {"both/compose.yaml": compose, "both/package.json": manifest, "both/.env": "DEBUG=1"})
+    fill(page, {"Repository URL": site.git.url})
+    click(page, "Continue")
+    fill(page, {"Folder": "both", "Name": "both"})
+    click(page, "Continue")
+    expect(page.get_by_text("What should be deployed?")).to_be_visible(timeout=RUN_MS)
+    expect(page.get_by_role("button", name="Continue")).to_be_disabled()
+    click(page, "The application")
+    expect(page.locator(".facts")).to_contain_text("node server.js", timeout=RUN_MS)
+    page.get_by_text("Build settings", exact=True).click()
+    fill(page, {"Install command": 'test -n "$API_TOKEN"', "Build command": "exit 7"})
+    click(page, "Continue")
+    expect(page.locator(".facts")).to_contain_text("exit 7", timeout=RUN_MS)
+    expect(page.get_by_label("Variables", exact=True)).to_have_value("DEBUG=")
+    fill(page, {"Variables": "API_TOKEN=s3cret-token"})
+    page.get_by_label("Give secrets to the build").check()
+    click(page, "Deploy")
+    expect(page.locator("header.page")).to_contain_text("exit code: 7", timeout=RUN_MS)
+
+    open_tab(page, "Settings")
+    click(page, "Edit the build")
+    fill(page, {"Build command": "", "Start command": "httpd -f -p $PORT"})
+    click(page, "Save")
+    expect(page.locator("header.page")).to_contain_text("is running", timeout=RUN_MS)
+    assert site.get_app("both", "web")["env"] == {"API_TOKEN": "$(HIVEMIND_SECRET_API_TOKEN)", "PORT": "3000"}
+    open_tab(page, "Variables")
+    click(page, "Builds")
+    page.get_by_label("Give it to builds").uncheck()
+    click(page, "Save")
+    expect(page.get_by_role("list", name="stack variables")).not_to_contain_text("build secret")
+    assert site.ask("GET", "/stacks/both/settings")["build"] == {
+        "install_command": 'test -n "$API_TOKEN"',
+        "start_command": "httpd -f -p $PORT",
+        "ignore_env_file": True,
+    }
+
+
 def test_a_compose_file_and_an_image_are_offered_a_url(site, page):
     open_tab(page, "Compose file")
     service = f"{{image: {BUSYBOX_IMAGE}, command: httpd -f -p 8000, expose: [8000], stop_signal: SIGKILL}}"

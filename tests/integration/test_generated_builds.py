@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -159,6 +160,65 @@ def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker
     assert is_cached(run(site, "stack", "deploy", case), project.install)
     wait_for_text(site, case, project.path, f"{project.text} edited")
     run(site, "stack", "rm", case)
+
+
+def test_a_build_gets_secrets_only_on_request_and_logs_none(site, tmp_path, monkeypatch):
+    site.ask("PUT", "/config/builds.node_image", {"value": BUSYBOX_IMAGE})
+    script = 'test -n "$TOKEN" && echo "got $TOKEN" && mkdir out && echo "$TOKEN" | wc -c > out/index.html'
+    write_files(tmp_path / "cms", {"build.sh": script})
+    monkeypatch.chdir(tmp_path / "cms")
+    run(site, "set", "web", "-n", "cms", "--build-command", "sh build.sh", "--output-folder", "out")
+    run(site, "env", "set", "-n", "cms", "--secret", "TOKEN=s3cret-1")
+    failed = command_line(site.cluster, 1)("stack", "deploy")
+    assert "did not get TOKEN; if it needs one, run `hivemind env set -n cms --build NAME`" in failed.output
+    run(site, "env", "set", "-n", "cms", "--build", "TOKEN")
+    log = run(site, "stack", "deploy")
+    assert ("got ***" in log, "s3cret" in log, fetch(site, "cms", "/").strip()) == (True, False, "9"), log
+
+
+@pytest.mark.soak
+@pytest.mark.needs("node", "npm", "npx")
+def test_settings_and_secrets_deploy_a_workspace_from_git(site, docker_host, tmp_path):
+    project, engine = make_node_project(tmp_path, "express", "npm"), EngineApi(docker_host)
+    engine.load_image(project.image)
+    site.ask("PUT", "/config/builds.node_image", {"value": project.name})
+    server = "require('http').createServer((_, r) => r.end(%r + require('fs').readFileSync('built'))).listen(3000)"
+    files = {
+        "mono/package.json": json.dumps({"workspaces": ["apps/*"], "scripts": {"build": "turbo build"}}),
+        "mono/apps/api/package.json": json.dumps({"name": "api", "version": "1.0.0"}),
+        "mono/apps/api/main.js": server % "one ",
+        "mono/.env": "DEBUG=1",
+    }
+    site.follow("mono")
+    assert "--start-command" in site.push("mono", files)["message"]
+    build = "cat <<EOF > built\n${#TOKEN} ${OTHER:-withheld} 'é'\nEOF"
+    flags = ("--start-command", "node apps/api/main.js", "--build-command", build, "--ignore-env-file")
+    run(site, "set", "web", "-n", "mono", "--install-command", "npm install --no-audit", *flags)
+    run(site, "env", "set", "-n", "mono", "--secret", "--build", "TOKEN=s3cret-1")
+    run(site, "env", "set", "-n", "mono", "--secret", "OTHER=s3cret-other")
+
+    def deploy(word: str) -> str:
+        return site.deploy("mono", {"mono/apps/api/main.js": server % word})["log"]
+
+    assert not is_cached(deploy("two "), "npm install")
+    wait_for_text(site, "mono", "/", "two 8 withheld 'é'")
+    assert execute(site, "mono", "echo ${DEBUG:-none}").strip() == "none"
+    run(site, "env", "set", "-n", "mono", "OTHER=s3cret-changed")
+    assert is_cached(deploy("three "), "npm install")
+    assert "next build" in run(site, "env", "set", "-n", "mono", "TOKEN=s3cret-22")
+    assert not is_cached(log := deploy("four "), "npm install")
+    wait_for_text(site, "mono", "/", "four 9")
+    docker = ("docker", "--host", docker_host)
+    names = subprocess.check_output([*docker, "images", "--format", "{{.Repository}}:{{.Tag}}"], text=True).split()
+    image = next(name for name in names if "mono-web" in name and "<none>" not in name)
+    saved = subprocess.check_output([*docker, "save", image])
+    assert (b"HIVEMIND_BUILD_SECRETS=" in saved, b"apps/api/main.js" in saved) == (True, True)
+    assert (b"s3cret" in saved, "s3cret" in log) == (False, False)
+
+    run(site, "set", "web", "-n", "mono", "--start-command", "node apps/api/main.js --flag")
+    deploy("five ")
+    assert "build settings: start_command" in run(site, "rollback", "mono", "--stack")
+    wait_for_text(site, "mono", "/", "four 9")
 
 
 def is_cached(log: str, instruction: str) -> bool:

@@ -9,6 +9,8 @@ adoption_plan.py     which of its data goes where; adoption_sharing.py: which da
 adoption_neighbours.py  the connections that an adoption would cut
 aliases.py           the network aliases of a project's services
 backup_settings.py   `backup` in `x-hivemind`
+build_notes.py       checks a change of the build settings, and says when they take effect
+build_secret_values.py  database passwords for build secrets, and their digest for the cache
 build_references.py  fills secret variables into a request for a build
 databases.py         `database` of services, and the services that could have it
 decrypted_files.py   keeps decrypted values out of a stack's exported files

@@ -30,6 +30,7 @@ from api.dispatch.call import Call
 from api.formats.compose.adoption import AdoptionPlan, AdoptionRequest, describe_plan, plan_adoption
 from api.formats.compose.adoption_search import warn_of_project
 from api.formats.compose.backup_settings import plan_backup_settings
+from api.formats.compose.build_notes import note_ignored_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import MARKER
@@ -174,7 +175,8 @@ async def _deploy_once(
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     namesakes = note_namesakes(call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds)
-    objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.workloads), *namesakes))
+    notes = (*check_isolation(call.state, objects.workloads), *namesakes, *note_ignored_settings(body.source, settings))
+    objects = replace(objects, notes=(*objects.notes, *notes))
     restarts = frozenset(service.lower() for service in body.restart)
     if unknown := sorted(restarts - {service.lower() for service in body.compose.get("services", ())}):
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")

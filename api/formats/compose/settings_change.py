@@ -28,13 +28,14 @@ from api.deploy_engine.settings_store import (
 from api.deploy_engine.submission import Submission, replanning
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call, refuse_problems
+from api.formats.compose.build_notes import check_build, warn_of_next_build
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.renderings import describe_running, load_rendering
 from api.formats.compose.secrecy import keep_secret
 from api.formats.compose.settings_render import render_change
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.views.stack import LABEL
-from consensus.log.features import DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
+from consensus.log.features import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import matches_route
 from consensus.model.operation import Step
@@ -78,6 +79,8 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
         raise translate_refusal(refuse_level(state.feature_level, FIELD_SETTINGS))
     if needs_database_variables(body) and state.feature_level < DATABASE_VARIABLES:
         raise translate_refusal(refuse_level(state.feature_level, DATABASE_VARIABLES))
+    if body.build.list_fields() and state.feature_level < BUILD_SETTINGS:
+        raise translate_refusal(refuse_level(state.feature_level, BUILD_SETTINGS))
     if body.is_empty:
         return Deployed([], ["the edit changes no field"])
     refuse_problems(body.problems())
@@ -87,10 +90,14 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     settings = _retain_images(present, patch_settings(present, body), running)
     check_fields(body, settings, running)
     check_expansions(body, present, settings)
+    check_build(body, settings)
     warnings = list(_warn_of_short_secrets(settings, body.variables))
-    if not (running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())):
+    warnings += warn_of_next_build(call, stack, body, (present, settings), previous.source)
+    has_services = running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())
+    if not (has_services and body.needs_deploy):
         await (rehearse_plan if body.dry_run else execute)(call, [], plan_settings(call, stack, settings))
-        return Deployed([], [*warnings, f"stack {stack} has no services yet; its first deploy gets the settings"])
+        warnings += [] if has_services else [f"stack {stack} has no services yet; its first deploy gets the settings"]
+        return Deployed([], warnings)
 
     if any(each.database for each in body.services.values()) and not _has_own_services(running, settings):
         warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")

@@ -8,11 +8,13 @@ from typing import Any, Literal
 import msgspec
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import mount_password, name_volume
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.built_images import MARKER, has_build_settings
 from api.formats.compose.loader.sources import find_names
 from api.formats.compose.renderings import describe_running, render_running
 from api.formats.compose.secrecy import parse_dot_env
@@ -25,6 +27,7 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
 from consensus.model.side_container import SideContainer
 from consensus.model.spec_patch import name_path
+from consensus.model.stack_build import StackBuild
 from consensus.model.stack_settings import Amount, Engine, FileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stack_deploys import find_row
@@ -45,6 +48,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
         expand, override_database: as it was set.
+        build: whether builds get it as a build secret.
     """
 
     name: str
@@ -56,6 +60,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
     unused: bool = False
     expand: bool = False
     override_database: bool = False
+    build: bool = False
 
 
 class StackRoute(Struct, frozen=True, kw_only=True):
@@ -115,13 +120,21 @@ class StackDatabase(Struct, frozen=True, kw_only=True):
 
 
 class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
-    """The variables and routes of a stack, whatever their source, and its other settings."""
+    """The variables and routes of a stack, whatever their source, and its other settings.
+
+    Attributes:
+        is_generated: whether the stack was deployed without a compose file, so that `build` applies.
+        is_build_pending: whether the last deploy of the files had other build settings.
+    """
 
     name: str
     variables: list[StackVariable]
     routes: list[StackRoute]
     services: list[StackServiceSettings]
     databases: list[StackDatabase]
+    build: StackBuild = StackBuild()
+    is_generated: bool = False
+    is_build_pending: bool = False
 
 
 async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
@@ -137,9 +150,12 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
         return StackSettingsAnswer(
             name=stack,
             variables=[
-                *(variables[name] for name in sorted(variables)),
+                *(replace(variables[name], build=name in settings.build.secrets) for name in sorted(variables)),
                 *_describe_service_variables(settings, running, deployed, origin),
             ],
+            build=settings.build,
+            is_generated=files is not None and files.file.startswith(MARKER),
+            is_build_pending=files is not None and not has_build_settings(files.file, settings.build),
             routes=list(_describe_routes(settings, running, deployed, origin)),
             services=[
                 StackServiceSettings(

@@ -119,7 +119,7 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
             f" stack history {stack} --all` lists the deploys for --to. Rollbacks keep databases, volumes and domains,"
             " which `database rm`, `unset` and `domain rm` remove"
         )
-    if reason := _explain_no_effect(history[-1], undone):
+    if reason := _explain_no_effect(history[-1], undone) or _explain_saved_build(call, rows[-1]):
         # Otherwise `deploy || rollback` would also revert the last good change.
         command = f"hivemind rollback {stack} --stack --to {target.number}"
         raise Conflict(f"{reason}; to undo {_name_deploy(call, undone)}, run `{command}`")
@@ -144,6 +144,14 @@ def _explain_no_effect(last: Entry, undone: StackDeploy) -> str:
     return ""
 
 
+def _explain_saved_build(call: Call, newest: StackDeploy) -> str:
+    """Return a reason if the last change is of build settings, which are saved without a deploy; "" otherwise."""
+    deployed = load_version(call, newest.stack, newest.objects.settings_version)
+    names = [] if deployed is None else load_deployed(call, newest.stack).build.list_differences(deployed.build)
+    reason = f"the last change is of the build settings ({', '.join(names)}), and was not deployed"
+    return f"{reason}; `hivemind set` and `unset` revert it" if names else ""
+
+
 def _is_kept(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
     """Return whether a rollback to `before` would keep everything that `row` has changed."""
     old, new = before.objects.rendering, row.objects.rendering
@@ -157,7 +165,7 @@ def _is_kept(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
     if earlier is None or later is None:
         return False
     restored, _ = choose_settings(earlier, later, StoredSource() if old is None else old.source, restores_added=True)
-    return (restored.all_variables, restored.services) == (later.all_variables, later.services)
+    return all(getattr(restored, name) == getattr(later, name) for name in ("all_variables", "services", "build"))
 
 
 def _has_own_services(call: Call, row: StackDeploy) -> bool:
@@ -179,6 +187,8 @@ def _describe_changes(
         yield f"code: {describe_version(state, stack, target.source)}"
     if variables := ", ".join(list_changed_variables(today, settings)):
         yield f"variables: {variables}"
+    if names := ", ".join(settings.build.list_differences(today.build)):
+        yield f"build settings: {names}"
     manual = map_manual_changes(state, stack)
     for each in (each for each in planned if each.kind in ("app", "job") and each.verb != "none"):
         fields = _list_fields(state, each)

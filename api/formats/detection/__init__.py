@@ -8,6 +8,7 @@ inspection.py     what a deploy of a checkout would do, for the New stack page
 description.py    its input and result
 folder.py         reads the application's files
 recipe.py         the result of a detector, and the parts that all Dockerfiles share
+steps.py          the instructions for commands, build secrets and system packages
 database_use.py   the database URLs that the source code reads
 procfile.py       the processes in a Procfile
 dockerfile.py     the port and the arguments of an existing Dockerfile

@@ -15,8 +15,8 @@ _CODE = (".js", ".mjs", ".cjs", ".ts", ".py", ".html", "package.json")
 _MAIN_FILES = {"node": ("package.json",), "python": ("requirements.txt", "pyproject.toml", "Pipfile", "manage.py")}
 
 
-def describe_unused_application(folder: Folder, document: Mapping[str, Any]) -> str:
-    """Return a sentence about the application in `folder` that no service builds or mounts; "" if there is none.
+def find_unused_application(folder: Folder, document: Mapping[str, Any]) -> str:
+    """Return the summary of the application in `folder` that no service builds or mounts; "" if there is none.
 
     `document` is a loaded compose project, with absolute paths.
     """
@@ -26,18 +26,23 @@ def describe_unused_application(folder: Folder, document: Mapping[str, Any]) -> 
     except OSError:
         # A service mounts a folder that we may not read, which could hold the application.
         return ""
-    return describe_application(folder, "the compose file")
+    return find_application(folder)
 
 
-def describe_application(folder: Folder, chosen: str) -> str:
-    """Return a sentence about the application that a deploy of `chosen` leaves out; "" if it could not be built."""
+def find_application(folder: Folder) -> str:
+    """Return the summary of the application in `folder`; "" if it could not be built."""
     try:
         recipe = generate_project(folder, BuildSettings()).recipe
     except (DetectionError, OSError):
         return ""
     name = folder.find(*_MAIN_FILES.get(recipe.method, ("package.json",) * (recipe.method == "static")))
-    found = f"{name}: {recipe.summary}" if name else recipe.summary
-    return f"this deploys {chosen}, and nothing builds the application in the same folder ({found})"
+    return f"{name}: {recipe.summary}" if name else recipe.summary
+
+
+def describe_unused(application: str, chosen: str, remedy: str) -> list[str]:
+    """Return the warning that a deploy of `chosen` leaves out the `application`, if any, which `remedy` deploys."""
+    problem = f"this deploys {chosen}, and nothing builds the application in the same folder ({application})"
+    return [f"{problem}; {remedy} deploys it instead"] if application else []
 
 
 def _list_paths(document: Mapping[str, Any]) -> Iterator[Path]:

@@ -9,6 +9,7 @@ from msgspec import Struct
 from api.formats.compose.web_ports import WebPort
 from consensus.model.build_settings import BuildSettings
 from consensus.model.pipeline_stack import StackFormat
+from consensus.model.stack_build import StackBuild
 
 
 class ProjectDescription(Struct, frozen=True, kw_only=True):
@@ -23,6 +24,9 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
         missing_variables: those without a value that the files use or ``.env.example`` lists, and the database URLs
             that the code reads.
         folders: subfolders that look like projects.
+        build: the method, commands and output folder of a project without a compose file, as detected or set.
+        application: the summary of an application that the format leaves out, and that `dockerfile` would deploy.
+        env_file_variables: the names in the ``.env`` of a project without a compose file.
     """
 
     method: Literal["compose", "helm", "kubernetes", "dockerfile", "static", "node", "python"] | None = None
@@ -35,6 +39,9 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
     missing_variables: list[str] = []
     folders: list[str] = []
     warnings: list[str] = []
+    build: StackBuild = StackBuild()
+    application: str = ""
+    env_file_variables: list[str] = []
 
 
 class InspectionRequest(Struct, frozen=True, kw_only=True):
@@ -45,6 +52,8 @@ class InspectionRequest(Struct, frozen=True, kw_only=True):
     format: StackFormat
     images: BuildSettings
     variables: dict[str, str]
+    stack: str = ""
+    build: StackBuild = StackBuild()
     cpu_s: int = 20
     memory_bytes: int = 1024**3
 

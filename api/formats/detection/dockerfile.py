@@ -20,6 +20,7 @@ _MAX_IMAGE_CHARS = 500
 _PASSES_ARGUMENTS = re.compile(r"\$\{?[@*]")
 _INITS = frozenset({"tini", "tini-static", "dumb-init", "catatonit", "env", "--", "-g", "-s"})
 _ASSIGNMENT = re.compile(r"\b(\w++)=(\S+)")
+_SECRET_ID = re.compile(r"[=,]id=(\w+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
 
@@ -40,6 +41,10 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
     command = " ".join(re.sub(r'[\[\]",]', "", rest) for key, rest in final if key in ("ENTRYPOINT", "CMD"))
     # A Procfile that is left over from another platform must not replace the image's own command.
     starts_web = bool(command) or not (WEB in inputs.processes or has_only_workers(inputs.processes))
+    if inputs.build.start_command is not None:
+        starts_web, command = False, ""
+    mounts = " ".join(rest for key, rest in instructions if key == "RUN" and "type=secret" in rest)
+    mounted = set(_SECRET_ID.findall(mounts))
     own = parse_port(known.get("PORT", ""))
     port = next((each for each in (own, *HTTP_PORTS, *exposed) if each in exposed), None) or own
     port = port or find_port_flag(command or inputs.processes.get(WEB, ""))
@@ -51,6 +56,8 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
         port=port or _DEFAULT_PORT,
         arguments=tuple(dict.fromkeys(argument for argument, _, _ in declared if argument.isidentifier())),
         starts_web=starts_web,
+        secrets=tuple(name for name in inputs.secrets if name in mounted),
+        start_command=None if starts_web else inputs.processes.get(WEB),
         warnings=(*([] if port else [warning]), *_warn_of_entrypoint(folder, final, inputs)),
     )
 

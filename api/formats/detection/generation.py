@@ -10,7 +10,7 @@ import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES
+from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, record_build_settings
 from api.formats.compose.loader.loading import FILE_NAMES
 from api.formats.detection import dockerfile, python_install, static
 from api.formats.detection.folder import DetectionError, Folder
@@ -19,8 +19,9 @@ from api.formats.detection.procfile import RELEASE, WEB, read_procfile
 from api.formats.detection.python import describe_python
 from api.formats.detection.recipe import Inputs, Recipe, join_names, make_command, parse_port
 from consensus.model.build_settings import BuildSettings
-from consensus.model.database_variables import omit_database_variables
+from consensus.model.database_variables import FALLBACK_PREFIX, omit_database_variables
 from consensus.model.secret_references import REFERENCE
+from consensus.model.stack_build import NOT_FOR_BUILDS, SECRETS_ARGUMENT, VARIABLE_NAME, StackBuild
 
 _PYTHON_PROJECTS = (*python_install.MANIFESTS, "manage.py")
 _PYTHON_SCRIPTS = ("main.py", "app.py", "server.py")
@@ -53,18 +54,22 @@ _OTHER_COMMAND = re.compile(
     r"|(?:ruby|rails|rake|rackup|puma|unicorn|go|hugo|jekyll|cargo|dotnet|deno|mvnw?|gradlew?)(?:\s|\Z))"
 )
 _MAX_NAMED_VARIABLES = 100
-_NOT_FOR_BUILDS = frozenset({"PORT", "PATH", "HOME", "USER", "NODE_ENV"})
-_ARGUMENT = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
 class Generated(Struct, frozen=True, kw_only=True):
-    """The compose file of an application. `port` is None if it has no web process."""
+    """The compose file of an application.
+
+    Attributes:
+        port: None if it has no web process.
+        withheld: the stack's variables that no step of the build gets.
+    """
 
     recipe: Recipe
     compose: str
     services: list[str]
     port: int | None
     warnings: list[str]
+    withheld: list[str]
 
 
 def is_application(folder: Folder) -> bool:
@@ -81,6 +86,10 @@ def generate_project(
     stack_variables: Mapping[str, str] = {},
     other_variables: Mapping[str, str] = {},
     passed_on: Collection[str] = (),
+    *,
+    settings: StackBuild = StackBuild(),  # noqa: B008
+    secrets: Collection[str] = (),
+    stack: str = "",
 ) -> Generated:
     """Raises DetectionError and OSError.
 
@@ -88,27 +97,46 @@ def generate_project(
         stack_variables: those of the stack's settings, with secret ones as references.
         other_variables: those of ``.env`` and of a git stack's secrets. Builds get only the public ones.
         passed_on: the variables of the loader's environment that the services get.
+        secrets: those of `settings.secrets` that have a value.
+        stack: its name, for the commands in messages.
     """
+    urls = {name.removeprefix(FALLBACK_PREFIX) for name in stack_variables if name.startswith(FALLBACK_PREFIX)}
     stack_variables = omit_database_variables(stack_variables)
     variables = {**other_variables, **stack_variables}
     secret = {name for name, text in stack_variables.items() if REFERENCE.search(text)}
     public = {name for name in variables if name.startswith(PUBLIC_PREFIXES)}
-    usable = {name for name in {*stack_variables, *public} - secret if _ARGUMENT.fullmatch(name)}
-    inputs = Inputs(images=images, processes=read_procfile(folder), arguments=usable - _NOT_FOR_BUILDS)
+    usable = {name for name in {*stack_variables, *public} - secret if VARIABLE_NAME.fullmatch(name)}
+    processes = {} if settings.is_static else read_procfile(folder)
+    inputs = Inputs(
+        images=images,
+        processes=processes | ({} if settings.start_command is None else {WEB: settings.start_command}),
+        arguments=usable - NOT_FOR_BUILDS - {*secrets, SECRETS_ARGUMENT},
+        secrets=tuple(sorted(secrets)),
+        build=settings,
+        set_command=name_set_command(stack),
+    )
     recipe = _choose_recipe(folder, inputs)
     port = parse_port(variables.get("PORT") or str(recipe.port))
     if port is None:
         raise DetectionError("the variable PORT: expected a number from 1 to 65535")
     wanted = recipe.arguments if recipe.method == "dockerfile" else () if recipe.method == "python" else public
-    warnings = [f"{name} is secret, so the build does not get it" for name in sorted(secret.intersection(wanted))]
+    remedy = "mount it as a build secret" if recipe.method == "dockerfile" else "pass it as a build secret"
+    warnings = [
+        f"{name} is secret, so the build does not get it; {remedy}, with `{name_env_command(stack)} {name}`"
+        for name in sorted(secret.intersection(wanted).difference(secrets))
+    ]
+    warnings += _warn_of_unused_settings(folder, recipe, inputs)
 
     build: dict[str, Any] = {"context": "."}
     if recipe.dockerfile:
         build["dockerfile_inline"] = _escape(recipe.dockerfile)
     elif recipe.summary == "Containerfile":
         build["dockerfile"] = recipe.summary
-    if arguments := [name for name in recipe.arguments if name not in secret]:
-        build["args"] = arguments
+    arguments = [name for name in recipe.arguments if name not in {*secret, *secrets, SECRETS_ARGUMENT}]
+    if arguments or recipe.secrets:
+        build["args"] = arguments + [f"{SECRETS_ARGUMENT}=1"] * bool(recipe.secrets)
+    if recipe.secrets:
+        build["secrets"] = list(recipe.secrets)
     own_port = f"${{PORT:-{recipe.port}}}"
     shared: dict[str, Any] = {
         "build": build,
@@ -126,19 +154,80 @@ def generate_project(
             service["depends_on"] = {RELEASE: {"condition": "service_completed_successfully"}}
     if WEB in services:
         services[WEB]["expose"] = [own_port]
-    text = yaml.dump({"services": services}, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=10_000)
+    document: dict[str, Any] = {"services": services}
+    if recipe.secrets:
+        document["secrets"] = {name: {"environment": name} for name in recipe.secrets}
+    text = yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=10_000)
+    known = {*stack_variables, *urls, *(name for name, value in variables.items() if REFERENCE.search(value))}
+    has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
     return Generated(
         recipe=recipe,
-        compose=f"{MARKER}: {recipe.summary}\n{text}",
+        compose=f"{MARKER}: {recipe.summary}\n{record_build_settings(settings)}{text}",
         services=list(services),
         port=port if WEB in services else None,
         warnings=[*recipe.warnings, *warnings],
+        withheld=sorted(known - {*arguments, *recipe.secrets, *NOT_FOR_BUILDS, "SOPS_AGE_KEY"}) if has_steps else [],
     )
 
 
+def name_set_command(stack: str) -> str:
+    """Return the command line that changes a stack's build settings, without its flags."""
+    return f"hivemind set web -n {stack}" if stack else "hivemind set web"
+
+
+def name_env_command(stack: str) -> str:
+    """Return the command line that makes variables build secrets, without their names."""
+    return f"hivemind env set -n {stack} --build" if stack else "hivemind env set --build"
+
+
+def _warn_of_unused_settings(folder: Folder, recipe: Recipe, inputs: Inputs) -> list[str]:
+    build, warnings = inputs.build, []
+    is_used = {
+        "install_command": recipe.install_command is not None,
+        "build_command": recipe.build_command is not None or not build.build_command,
+        "system_packages": recipe.install_command is not None,
+        "output_folder": recipe.output_folder is not None,
+    }
+    if unused := [name for name in build.list_differences(StackBuild()) if not is_used.get(name, True)]:
+        reason = "a site without a build command has no such steps"
+        if recipe.method == "dockerfile":
+            reason = f"{recipe.summary} is built as written; {inputs.advise('--build-method METHOD')} replaces it"
+        warnings.append(f"the build ignores the settings {', '.join(unused)}: {reason}")
+    if recipe.method == "dockerfile":
+        warnings += [
+            f"{recipe.summary} does not use the build secret {name}; add `--mount=type=secret,id={name}` to a RUN step"
+            for name in inputs.secrets
+            if name not in recipe.secrets
+        ]
+    elif build.is_static and folder.has("Procfile"):
+        warnings.append("the settings ask for a static site, so the Procfile is ignored")
+    return warnings
+
+
+def _follow_settings(folder: Folder, inputs: Inputs) -> Recipe:
+    """Return the recipe for settings that name a method or an output folder. Raises DetectionError."""
+    build = inputs.build
+    if build.build_method == "dockerfile":
+        raise DetectionError(
+            f"build_method: the project has no Dockerfile; add one, or run {inputs.advise('--build-method METHOD')}"
+            " with node, python or static"
+        )
+    has_package = folder.has("package.json")
+    if build.build_method == "python" or (
+        build.build_method != "node" and not has_package and folder.find(*_PYTHON_PROJECTS)
+    ):
+        if build.is_static and not (build.build_command or "").strip():
+            return static.describe_site(folder, static.choose_root(folder, inputs), inputs)
+        return describe_python(folder, inputs)
+    return describe_node(folder, inputs)
+
+
 def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
-    if name := folder.find(*dockerfile.NAMES):
+    build = inputs.build
+    if build.build_method in (None, "dockerfile") and (name := folder.find(*dockerfile.NAMES)):
         return dockerfile.describe_dockerfile(folder, name, inputs)
+    if build.build_method is not None or build.is_static:
+        return _follow_settings(folder, inputs)
     names = folder.list_names()
     foreign = [(name, language) for end, language in _OTHER_LANGUAGES.items() for name in names if name.endswith(end)]
     has_package, commands = folder.has("package.json"), "\n".join(inputs.processes.values())
@@ -166,14 +255,23 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
         name, language = foreign[0]
         raise DetectionError(
             f"found {name} ({language}), but only static sites, Node and Python projects get a generated Dockerfile:"
-            f" add a Dockerfile or {FILE_NAMES[0]}; `hivemind help other-languages` shows how"
+            f" add a Dockerfile or {FILE_NAMES[0]}; `hivemind help other-languages` shows how. If the project is one of"
+            f" these, choose it with {inputs.advise('--build-method METHOD')}"
         )
     if errors:
         raise errors[0]
+    if build.start_command is not None:
+        raise DetectionError(
+            "start_command: found no Node or Python project to run it in; choose one with"
+            f" {inputs.advise('--build-method node')} or `python`"
+        )
+    if build.build_command:
+        return describe_node(folder, inputs)
     if root:
         recipe = static.describe_site(folder, root, inputs)
         return replace(recipe, warnings=(*_warn_of_neighbours(folder, root), *recipe.warnings))
-    raise DetectionError(_describe_unknown(folder, names))
+    advice = f"or choose a build with {inputs.advise('--build-method METHOD')}"
+    raise DetectionError(f"{_describe_unknown(folder, names)}, {advice}")
 
 
 def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
@@ -188,10 +286,11 @@ def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
     return [warning] if others and root != "." else []
 
 
-def describe_env_file(names: Collection[str]) -> list[str]:
+def describe_env_file(names: Collection[str], stack: str = "") -> list[str]:
     """Return a warning that lists the variables which a deploy takes from ``.env``, often a file for local runs."""
     listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
-    return [f"the deploy takes {listed} from .env; `hivemind env set` overrides them"] if names else []
+    advice = f"`hivemind env set` overrides them, and `{name_set_command(stack)} --ignore-env-file` ignores the file"
+    return [f"the deploy takes {listed} from .env; {advice}"] if names else []
 
 
 def list_project_folders(folder: Folder) -> list[str]:

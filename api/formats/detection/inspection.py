@@ -11,15 +11,13 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
-from api.formats.detection.candidates import describe_unused_application
+from api.formats.detection.candidates import describe_unused, find_application, find_unused_application
 from api.formats.detection.database_use import find_database_variables
-from api.formats.detection.description import ProjectDescription
+from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import describe_env_file, generate_project, list_project_folders
 from api.formats.detection.recipe import IGNORED
-from consensus.model.build_settings import BuildSettings
-from consensus.model.pipeline_stack import StackFormat
 
 _EXAMPLES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
 _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
@@ -28,16 +26,15 @@ _PROVIDED = ("COMMIT", "BRANCH", "TAG", "PWD")
 _MAX_VARIABLES = 200
 
 
-def describe_checkout(
-    root: Path, path: str, kind: StackFormat, images: BuildSettings, variables: Mapping[str, str]
-) -> ProjectDescription:
-    """Describe the folder `path` of the checkout `root`, which has no links in its own path.
+def describe_checkout(request: InspectionRequest) -> ProjectDescription:
+    """Describe a folder of the checkout, which has no links in its own path.
 
     Its time and memory depend on the files, so the daemon calls it only through `Deps.inspect_checkout`.
     """
+    root = Path(request.checkout)
     try:
-        folder = open_checkout(root, path)
-        found = _describe(folder, detect_format(folder) if kind == "auto" else kind, images, variables)
+        folder = open_checkout(root, request.path)
+        found = _describe(folder, detect_format(folder) if request.format == "auto" else request.format, request)
     except (DetectionError, ComposeError) as error:
         found = ProjectDescription(problem=str(error))
     except OSError as error:
@@ -46,16 +43,20 @@ def describe_checkout(
     return replace(found, problem=problem, folders=list_project_folders(open_checkout(root, "")))
 
 
-def _describe(folder: Folder, kind: str, images: BuildSettings, variables: Mapping[str, str]) -> ProjectDescription:
+def _describe(folder: Folder, kind: str, request: InspectionRequest) -> ProjectDescription:
     if kind == "helm":
-        return ProjectDescription(method="helm", summary="Helm chart")
+        return ProjectDescription(method="helm", summary="Helm chart", application=find_application(folder))
     if kind == "kubernetes":
-        return ProjectDescription(method="kubernetes", summary="Kubernetes manifests")
-    of_file = read_project_variables(folder.path, None, folder.read, variables)
+        summary = "Kubernetes manifests"
+        return ProjectDescription(method="kubernetes", summary=summary, application=find_application(folder))
+    variables, settings = request.variables, request.build
     if kind == "compose":
-        return _describe_compose(folder, of_file, variables)
-    generated = generate_project(folder, images, variables, of_file)
-    recipe = generated.recipe
+        return _describe_compose(folder, read_project_variables(folder.path, None, folder.read, variables), variables)
+    of_file = {} if settings.ignore_env_file else read_project_variables(folder.path, None, folder.read, variables)
+    generated = generate_project(
+        folder, request.images, variables, of_file, settings=settings, secrets=settings.secrets, stack=request.stack
+    )
+    recipe, in_file = generated.recipe, _EXAMPLE_NAME.findall(folder.read_source(".env"))
     return ProjectDescription(
         method=recipe.method,
         summary=recipe.summary,
@@ -64,9 +65,11 @@ def _describe(folder: Folder, kind: str, images: BuildSettings, variables: Mappi
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
         missing_variables=_list_missing(
-            [*_read_example(folder), *find_database_variables(folder)], {*of_file, *variables, "PORT"}
+            [*_read_example(folder), *find_database_variables(folder), *in_file], {*of_file, *variables, "PORT"}
         ),
-        warnings=[*generated.warnings, *describe_env_file(of_file.keys() - variables.keys())],
+        warnings=[*generated.warnings, *describe_env_file(of_file.keys() - variables.keys(), request.stack)],
+        build=recipe.describe_build(),
+        env_file_variables=_list_missing(in_file, ()),
     )
 
 
@@ -78,9 +81,10 @@ def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Map
     known = {*of_file, *variables, *_PROVIDED}
     project, uses_env_file = _load_with_placeholders(folder, files, known, variables)
     used = [name for _, text in sorted(project.interpolated) for name in _find_required(text)]
-    unused = describe_unused_application(folder, project.document)
+    unused = find_unused_application(folder, project.document)
     return ProjectDescription(
-        warnings=[f"{unused}; the format `dockerfile` deploys it instead"] if unused else [],
+        warnings=describe_unused(unused, "the compose file", "the format `dockerfile`"),
+        application=unused,
         method="compose",
         summary=", ".join(file.name for file in files),
         services=list(project.document["services"]),

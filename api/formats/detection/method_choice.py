@@ -35,23 +35,32 @@ class MethodChanged(Exception):
 
 
 def choose_method(
-    pipeline: Pipeline, run: PipelineRun, root: Path, stored: StoredMethods, *, names_compose_file: bool
+    pipeline: Pipeline,
+    run: PipelineRun,
+    root: Path,
+    stored: StoredMethods,
+    *,
+    names_compose_file: bool,
+    has_build_method: bool = False,
 ) -> MethodChoice:
     """Return how `run` deploys the checkout `root`. This blocks. Raises MethodChanged and SecretUnavailable.
 
     Args:
         stored: the methods of the stack; for a preview, those of its original.
         names_compose_file: whether the stack has the variable COMPOSE_FILE.
+        has_build_method: whether its build settings name a method, which chooses the application as `--type` does.
     """
     config = pipeline.spec.stack_config
     assert config is not None
+    if is_set := has_build_method and config.format in ("auto", "dockerfile") and not config.files:
+        config = replace(config, format="dockerfile")
     method: BuildMethod = stored.find_current() if config.format == "auto" else config.format
     is_rollback = run.reason == "rollback" and run.commit is not None
     if is_rollback and run.commit is not None and (earlier := stored.find_for_commit(run.commit.hash)):
         # The configured files and profiles are those of today's method.
         config = config if earlier == method else replace(config, files=[], profiles=[], format="auto")
         method = earlier
-    if not method or (config.files and config.format != "auto"):
+    if not method or (config.format != "auto" and (config.files or is_set)):
         return MethodChoice(config)
     kept = MethodChoice(replace(config, format=method))
     try:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.formats.detection import static
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.node_install import Installation, Package, plan_installation, read_members
+from api.formats.detection.node_install import Package, plan_installation, read_members
 from api.formats.detection.node_port import find_fixed_port
 from api.formats.detection.procfile import WEB, has_only_workers, warn_of_missing_web
 from api.formats.detection.recipe import (
@@ -23,7 +23,8 @@ from api.formats.detection.recipe import (
     join_names,
     make_command,
 )
-from api.formats.detection.server_code import find_server_code, is_node_server
+from api.formats.detection.server_code import is_node_server
+from api.formats.detection.steps import declare_arguments, run_step
 
 _PORT = 3000
 _MAX_FILES = 500
@@ -81,33 +82,39 @@ _OUTPUT_ABOVE = re.compile(r"\.\.\W{1,6}(?:dist|build|out|_site|public)\b")
 
 def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
     """Raises DetectionError."""
-    package = folder.read_json("package.json", Package)
-    start = inputs.processes.get(WEB) or _find_start(folder, package)
+    package, build = folder.read_json("package.json", Package), inputs.build
+    start = "" if build.is_static else inputs.processes.get(WEB) or _find_start(folder, package, inputs)
     if start or has_only_workers(inputs.processes):
         recipe = _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start)
         return replace(recipe, warnings=(*recipe.warnings, *warn_of_missing_web(inputs.processes, start)))
-    if package.get_script("build"):
+    may_be_static = build.is_static or build.build_method is None
+    has_build = package.get_script("build") if build.build_command is None else build.build_command.strip()
+    if may_be_static and has_build:
         recipe = _describe_built_site(folder, package, inputs)
-    elif "vite" not in package.libraries and (root := static.find_root(folder)):
+    elif build.is_static:
+        recipe = static.describe_site(folder, static.choose_root(folder, inputs), inputs)
+    elif may_be_static and "vite" not in package.libraries and (root := static.find_root(folder)):
         recipe = static.describe_site(folder, root, inputs)
     else:
+        found = "found package.json, but" if folder.has("package.json") else "the build method is node, but found"
         raise DetectionError(
-            "found package.json, but nothing to start or build: add a `start` script for a server, a `build` script"
-            " for a static site, or a Procfile with `web: COMMAND`"
+            f"{found} nothing to start{' or build' * may_be_static}: for a server, add a `start` script, or run"
+            f" {inputs.advise('--start-command COMMAND')}; for a static site, give --build-command and --output-folder"
         )
-    return replace(recipe, warnings=(*_warn_of_server(folder, package), *recipe.warnings))
+    warnings = [] if build.is_static else _warn_of_server(folder, package, inputs)
+    return replace(recipe, warnings=(*warnings, *recipe.warnings))
 
 
-def _warn_of_server(folder: Folder, package: Package) -> list[str]:
+def _warn_of_server(folder: Folder, package: Package, inputs: Inputs) -> list[str]:
     """Return a warning if a project that is deployed as a static site seems to have a server."""
     scripts = (name for name in folder.walk(3) if name.endswith((".js", ".mjs", ".cjs", ".ts", ".mts")))
     names = [name for name in islice(scripts, _MAX_FILES) if is_node_server(folder.read_source(name))]
     found = join_names(names or [name for name in _SERVER_LIBRARIES if name in package.dependencies])
-    advice = "to run the server, add a `start` script, or a Procfile with `web: COMMAND`"
+    advice = f"to run the server, add a `start` script, or run {inputs.advise('--start-command COMMAND')}"
     return [f"found a server ({found}), but nothing starts it, so only static files are served; {advice}"] * bool(found)
 
 
-def _find_start(folder: Folder, package: Package) -> str:
+def _find_start(folder: Folder, package: Package, inputs: Inputs) -> str:
     """Return the command of the production server; "" if the project has none."""
     libraries, script = package.libraries, package.get_script("start")
     if "next" in libraries:
@@ -123,7 +130,10 @@ def _find_start(folder: Folder, package: Package) -> str:
         for library in filter(libraries.__contains__, _SERVERS):
             return _SERVERS[library]
     if "@sveltejs/kit" in libraries and "@sveltejs/adapter-static" not in libraries:
-        raise DetectionError("found SvelteKit: add @sveltejs/adapter-node or @sveltejs/adapter-static to the project")
+        raise DetectionError(
+            "found SvelteKit: add @sveltejs/adapter-node or @sveltejs/adapter-static to the project; for another"
+            f" adapter, run {inputs.advise('--start-command COMMAND')}"
+        )
     if not libraries.keys().isdisjoint(_SITE_BUILDERS):
         return ""
     main = [package.main] if isinstance(package.main, str) and is_plain_path(package.main) else []
@@ -144,43 +154,49 @@ def _list_configurations(*tools: str) -> list[str]:
     return [f"{tool}.config.{ending}" for tool in tools for ending in ("js", "mjs", "cjs", "ts", "mts")]
 
 
-def _list_build_steps(package: Package, installation: Installation, inputs: Inputs) -> tuple[list[str], list[str]]:
-    """Return the instructions up to the finished build, and the variables that they declare."""
+def _describe_builder(folder: Folder, package: Package, inputs: Inputs, commands: list[str], stage: str = "") -> Recipe:
+    """Return a recipe whose Dockerfile ends with the finished build. `commands` are those that the services run."""
+    installation, own = plan_installation(folder, package, inputs, commands), inputs.build.build_command
     script = next(filter(package.get_script, ("heroku-postbuild", "build")), "")
-    commands = [*installation.hooks, *([f"{installation.manager} run {script}"] if script else [])]
-    # After the installation, so that a new value reinstalls nothing.
-    arguments = sorted(inputs.arguments) if commands else []
-    lines = [*installation.lines, "ENV NODE_ENV=production NEXT_TELEMETRY_DISABLED=1"]
-    return [*lines, *(f"ARG {name}" for name in arguments), *(f"RUN {each}" for each in commands)], arguments
-
-
-def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str) -> Recipe:
-    installation = plan_installation(folder, package, inputs.images.node_image, [start, *inputs.processes.values()])
-    steps, arguments = _list_build_steps(package, installation, inputs)
-    summary = f"Node {installation.version} with {installation.manager}"
-    script = package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
-    port = find_port_flag(script) or find_fixed_port(folder, script) or _PORT
-    # Node exits if the file of --env-file is missing. The container has the variables already.
-    steps += ["RUN touch .env"] * ("--env-file" in script)
-    lines = [f"FROM {installation.image}", *steps, "ENV HOST=0.0.0.0"]
+    command = (script and f"{installation.manager} run {script}") if own is None else own
+    steps = [*installation.hooks, *run_step(command, inputs, is_trusted=own is None)]
+    lines = [
+        f"FROM {installation.image}{stage}",
+        *installation.lines,
+        "ENV NODE_ENV=production NEXT_TELEMETRY_DISABLED=1",
+        *(declare_arguments(inputs) if steps else ()),
+        *steps,
+    ]
     return Recipe(
         method="node",
-        summary=summary,
-        dockerfile=finish(summary, lines, port, make_command(start) if start else None),
-        port=port,
-        arguments=tuple(arguments),
-        starts_web=bool(start),
+        summary=f"Node {installation.version} with {installation.manager}",
+        dockerfile="\n".join(lines),
+        port=_PORT,
+        arguments=tuple(sorted(inputs.arguments)) if steps else (),
+        secrets=inputs.secrets if steps or installation.command else (),
         warnings=tuple(installation.warnings),
+        install_command=installation.command,
+        build_command=command,
     )
 
 
-def _check_workspace(folder: Folder, package: Package) -> list[str]:
+def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str) -> Recipe:
+    builder = _describe_builder(folder, package, inputs, [start, *inputs.processes.values()])
+    script = package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
+    port = find_port_flag(script) or find_fixed_port(folder, script) or _PORT
+    # Node exits if the file of --env-file is missing. The container has the variables already.
+    lines = [builder.dockerfile, *["RUN touch .env"] * ("--env-file" in script), "ENV HOST=0.0.0.0"]
+    dockerfile = finish(builder.summary, lines, port, make_command(start) if start else None)
+    return replace(builder, dockerfile=dockerfile, port=port, starts_web=bool(start), start_command=start or None)
+
+
+def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[str]:
     """Refuse a workspace whose build leaves no site in its root, or warn if it may. Raises DetectionError."""
     members = {posixpath.dirname(name): each for name, each in read_members(folder, package)[0].items()}
     servers = [place for place, each in members.items() if each.get_script("start")]
     problem = (
-        f"found a workspace ({join_names(servers or members)}), but its root has no `start` script: add one that starts"
-        " a package, or a Procfile with `web: COMMAND`; for a static site, let `build` copy it to dist"
+        f"found a workspace ({join_names(servers or members)}), but its root has no `start` script: start a package"
+        f" with {inputs.advise('--start-command COMMAND')}, or serve its output with --output-folder DIR"
     )
     steps = ("prebuild", "postbuild", "heroku-postbuild")
     if members and _BUILDS_MEMBERS.fullmatch(package.get_script("build")) and not any(map(package.get_script, steps)):
@@ -193,48 +209,22 @@ def _check_workspace(folder: Folder, package: Package) -> list[str]:
 
 
 def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Recipe:
-    warnings = _check_workspace(folder, package)
-    installation = plan_installation(folder, package, inputs.images.node_image, [])
-    steps, arguments = _list_build_steps(package, installation, inputs)
+    is_guessed = inputs.build.output_folder is None and inputs.build.build_command is None
+    warnings = _check_workspace(folder, package, inputs) if is_guessed else []
+    stage = _describe_builder(folder, package, inputs, [], " AS build")
+    stage = replace(stage, warnings=(*warnings, *stage.warnings))
     builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")
     outputs, is_single_page = _SITE_BUILDERS.get(builder, (f".output/public {_OUTPUTS}", True))
     configuration = _read_configuration(folder, builder) if builder in ("vite", "astro") else ""
     for key, pattern in (("outDir", "{}"), ("root", "{}/dist")):
         if (found := re.search(rf"\b{key}\s*:\s*[\"'`]([\w./-]+)[\"'`]", configuration)) is not None:
             outputs = f"{pattern.format(found[1].replace('../', ''))} {outputs}"
-    for named in map(posixpath.normpath, filter(is_plain_path, _OUTPUT_FLAG.findall(package.get_script("build"))[:5])):
+    script = f"{inputs.build.build_command or ''} {package.get_script('build')}"
+    for named in map(posixpath.normpath, filter(is_plain_path, _OUTPUT_FLAG.findall(script)[:5])):
         # A second build may write into a subfolder of the site.
         outputs = f"{outputs} {named}" if named.partition("/")[0] in outputs.split() else f"{named} {outputs}"
     if is_in_place := not builder and folder.has("index.html"):
         # The build may only write a style sheet beside the page.
         outputs, is_single_page = f"{outputs} .", False
-    root = "." if is_in_place else _COPIED_FOLDERS.get(builder, "public")
-    code = find_server_code(folder, root)
-    problem = (
-        f"the build has left no index.html in {outputs}; for another folder, run 'hivemind stack dockerfile --save'"
-        " and edit this step; for a server, add a start script"
-    )
-    collect = (
-        f'RUN for site in {outputs} ""; do [ -f "$site/index.html" ] && break; done; \\\n'
-        f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
-        '  rm -rf "$site/node_modules" && cp -RL "$site/." ~/site && \\\n'
-        f"  {static.remove_sources(code, '~/site')}"
-    )
-    summary = f"static site, built by Node {installation.version} with {installation.manager}"
-    server = static.make_server_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
-    lines = [
-        f"FROM {installation.image} AS build",
-        *steps,
-        collect,
-        *static.remove_paths(code, "/home/app/site"),
-        "",
-        *server,
-    ]
-    return Recipe(
-        method="static",
-        summary=summary,
-        dockerfile=finish(summary, lines, static.PORT, static.COMMAND),
-        port=static.PORT,
-        arguments=tuple(arguments),
-        warnings=(*warnings, *installation.warnings, *static.warn_of_server_code(code, root)),
-    )
+    root = "." if is_in_place and inputs.build.output_folder is None else _COPIED_FOLDERS.get(builder, "public")
+    return static.describe_built_site(folder, inputs, stage, outputs, root, is_single_page=is_single_page)

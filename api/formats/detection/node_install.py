@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -13,12 +12,14 @@ from msgspec import Struct
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import (
     COPY_ALL,
+    Inputs,
     choose_image,
     copy_files,
     is_plain_path,
     read_version_file,
     switch_user,
 )
+from api.formats.detection.steps import SOURCES_WARNING, install_system_packages, reads_only, run_step
 from api.formats.detection.workspaces import find_members, get_patterns, list_patterns
 
 _MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
@@ -47,6 +48,7 @@ _CONFIGURATION = (".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", ".pnpmfile.cj
 _INSTALL_FOLDERS = ("patches", ".yarn/releases", ".yarn/plugins", ".yarn/patches")
 _MAX_COPIED_MEMBERS = 90
 """Each takes a layer, and overlay2 allows about 125 with those of the base image."""
+_INSTALLER = re.compile(r"(?:npm|pnpm|yarn|bun) (?:ci|install|i|workspaces focus)\b|yarn\Z")
 _LIFECYCLE = ("preinstall", "install", "postinstall", "prepare")
 _GIT_HOOKS = re.compile(r"husky|lefthook|git-hooks|hooksPath|only-allow")
 _NEED_TOOLS = frozenset({"prisma", "@prisma/client", "node-gyp", "better-sqlite3", "sqlite3", "bcrypt", "canvas"})
@@ -73,17 +75,18 @@ class Package(Struct, frozen=True, rename="camel"):
 
 
 class Installation(Struct, frozen=True, kw_only=True):
-    """`lines` end with all files and dependencies in /app. `hooks` are the project's own install scripts."""
+    """`lines` end with all files and dependencies in /app. `hooks` run the project's own install scripts."""
 
     version: str
     manager: str
     image: str
+    command: str
     lines: list[str]
     hooks: list[str]
     warnings: list[str]
 
 
-def plan_installation(folder: Folder, package: Package, template: str, commands: list[str]) -> Installation:
+def plan_installation(folder: Folder, package: Package, inputs: Inputs, commands: list[str]) -> Installation:
     """`commands` are those that the services run. Raises DetectionError."""
     version = _choose_version(folder, package)
     manager, lock, tool = _choose_manager(folder, package)
@@ -93,8 +96,8 @@ def plan_installation(folder: Folder, package: Package, template: str, commands:
     for name, source in package.libraries.items():
         if (source.startswith("workspace:") and not has_workspaces) or re.match(r"(file:|link:)?\.\./", source):
             raise DetectionError(
-                f"package.json: {name} is outside of this folder; deploy the workspace's root, with a Procfile that"
-                " starts this package"
+                f"package.json: {name} is outside of this folder; deploy the workspace's root, and start this package"
+                f" with {inputs.advise('--start-command COMMAND')}"
             )
     needs_sources = (
         any(re.match(r"file:|link:|portal:|\./", source) for _, source in libraries)
@@ -107,32 +110,49 @@ def plan_installation(folder: Folder, package: Package, template: str, commands:
     install = _make_install_command(manager, tool, is_locked=bool(lock))
     if tool.startswith("pnpm@10") and not package.package_manager and _may_be_for_pnpm_9(folder):
         install += " --config.dangerouslyAllowAllBuilds=true"
+    install = install if folder.has("package.json") else ""
+    own = inputs.build.install_command
+    command = install = install if own is None else own.strip()
+    scripts = scripts if install else []
     if scripts:
         # They may need the sources, so they run later. The full copy restores package.json.
         install = f"npm pkg delete {' '.join(f'scripts.{name}' for name in scripts)} && {install}"
-    files = ["package.json", *filter(None, [lock]), *filter(folder.has, _CONFIGURATION), *members]
+    files = [*filter(folder.has, ("package.json", *filter(None, [lock]), *_CONFIGURATION)), *members]
     files += [".npmrc*"] * folder.has(".npmrc")
-    copies = [COPY_ALL] if needs_sources else copy_files(files, filter(folder.has, _INSTALL_FOLDERS))
+    is_opaque = bool(own and install) and not reads_only(folder, command, _INSTALLER, files)
+    copies = [COPY_ALL] if needs_sources or is_opaque else copy_files(files, filter(folder.has, _INSTALL_FOLDERS))
     needs_tools = any(name in _NEED_TOOLS or re.match(r"git[+:]|github:", source) for name, source in libraries)
-    called = _list_called_words(package, [*commands, "build heroku-postbuild", *scripts])
+    called = _list_called_words(
+        package, [*commands, own or "", inputs.build.build_command or "", "build heroku-postbuild", *scripts]
+    )
     tools = [tool] * bool(tool)
     tools += [
         pin_tool(name, major)
         for name, major in _CALLED_TOOLS.items()
         if name != manager and {name, f"{name}x"} & called
     ]
-    lines = [f"RUN npm install --global --force {' '.join(tools)}"] if tools else []
+    lines = install_system_packages(inputs.build.system_packages)
+    lines += [f"RUN npm install --global --force {' '.join(tools)}"] if tools else []
     lines += switch_user()
     # Plug'n'Play would hide the libraries from commands that Yarn does not start.
     lines += ["ENV YARN_NODE_LINKER=node-modules"] if tool.startswith("@yarnpkg") else []
-    lines += ["ENV PATH=/app/node_modules/.bin:$PATH", *copies, f"RUN {install}", COPY_ALL]
-    hooks, warnings = _plan_hooks(package, scripts)
-    if "prisma" in package.libraries and folder.has("prisma/schema.prisma"):
-        hooks += [] if any("prisma generate" in package.get_script(name) for name in scripts) else ["prisma generate"]
+    lines += [
+        "ENV PATH=/app/node_modules/.bin:$PATH",
+        *copies,
+        *run_step(install, inputs, is_trusted=own is None),
+        COPY_ALL,
+    ]
+    hooks, warnings = _plan_hooks(package, scripts, inputs)
+    generates = any("prisma generate" in package.get_script(name) for name in scripts)
+    if install and "prisma" in package.libraries and folder.has("prisma/schema.prisma") and not generates:
+        hooks += run_step("prisma generate", inputs)
+    warnings += [SOURCES_WARNING] * (is_opaque and not needs_sources)
     warnings += [] if lock or not libraries else ["there is no lock file, so builds may get other library versions"]
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * needs_sources
-    image = choose_image(template, version, needs_tools=needs_tools)
-    return Installation(version=version, manager=manager, image=image, lines=lines, hooks=hooks, warnings=warnings)
+    image = choose_image(inputs.images.node_image, version, needs_tools=needs_tools)
+    return Installation(
+        version=version, manager=manager, image=image, command=command, lines=lines, hooks=hooks, warnings=warnings
+    )
 
 
 def _list_called_words(package: Package, commands: list[str]) -> set[str]:
@@ -145,12 +165,13 @@ def _list_called_words(package: Package, commands: list[str]) -> set[str]:
     return words
 
 
-def _plan_hooks(package: Package, scripts: list[str]) -> tuple[list[str], list[str]]:
-    """Return the commands of the install scripts, and warnings. Git hooks are left out, since builds have no .git."""
-    hooks, warnings = [], []
+def _plan_hooks(package: Package, scripts: list[str], inputs: Inputs) -> tuple[list[str], list[str]]:
+    """Return the steps for the install scripts, and warnings. Git hooks are left out, since builds have no .git."""
+    hooks: list[str] = []
+    warnings = []
     for name, script in ((name, package.get_script(name)) for name in scripts):
         if not _GIT_HOOKS.search(script):
-            hooks.append(f"npm run --ignore-scripts {name}")
+            hooks += run_step(f"npm run --ignore-scripts {name}", inputs)
             continue
         parts = (part.strip() for part in re.split(r"&&|;", script))
         rest = " && ".join(part for part in parts if part and not (_GIT_HOOKS.search(part) or part.startswith("git ")))
@@ -160,7 +181,7 @@ def _plan_hooks(package: Package, scripts: list[str]) -> tuple[list[str], list[s
             )
         elif rest:
             # The rest may only prepare a developer's machine.
-            hooks.append(json.dumps(["sh", "-c", f"({rest}) || echo 'warning: the script {name} has failed' >&2"]))
+            hooks += run_step(f"({rest}) || echo 'warning: the script {name} has failed' >&2", inputs, is_trusted=False)
     return hooks, warnings
 
 

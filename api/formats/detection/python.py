@@ -7,11 +7,14 @@ import shlex
 from itertools import islice
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from api.formats.detection import static
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.procfile import RELEASE, WEB, has_only_workers, warn_of_missing_web
 from api.formats.detection.python_install import (
     MANIFESTS,
+    Installation,
     choose_version,
     install_with_pip,
     pin_tool,
@@ -27,8 +30,10 @@ from api.formats.detection.recipe import (
     make_command,
     switch_user,
 )
+from api.formats.detection.steps import declare_arguments, install_system_packages, run_step
 
 _PORT = 8000
+_OUTPUTS = "site _site output build/html _build/html public dist build"
 _MODULES = ("main", "app", "wsgi", "asgi", "server", "api", "application", "run", "__init__")
 """The usual names of the file with the application, in the order of preference."""
 _MODULE_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_-]*/)*[A-Za-z_][A-Za-z0-9_]*\.py")
@@ -63,52 +68,81 @@ class _Server(Struct, frozen=True, kw_only=True):
 
 def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
     """Raises DetectionError."""
-    installation = plan_installation(folder)
-    version = choose_version(folder, installation.max_minor)
+    installation = plan_installation(folder, inputs)
+    if inputs.build.is_static:
+        stage = _describe_builder(folder, inputs, installation, [], " AS build")
+        return static.describe_built_site(folder, inputs, stage, _OUTPUTS, "static", is_single_page=False)
     server = _find_django(folder, inputs) or _find_application(folder, installation.libraries)
     start = "" if has_only_workers(inputs.processes) else inputs.processes.get(WEB) or server.command
-    if not (start or has_only_workers(inputs.processes)):
-        raise DetectionError(
-            "found a Python project, but no Django, FastAPI, Flask or Streamlit application, and no main.py: add a"
-            " Procfile with `web: COMMAND`, which listens on $PORT"
-        )
     needs = {name: name for name in ("gunicorn", "uvicorn") if re.search(rf"\b{name}\b", start)} | server.needs
     added = [requirement for name, requirement in needs.items() if name not in installation.libraries]
-    warnings = [*installation.warnings, *server.warnings]
+    builder = _describe_builder(folder, inputs, installation, added)
+    if not (start or has_only_workers(inputs.processes)):
+        raise DetectionError(
+            "found a Python project, but no Django, FastAPI, Flask or Streamlit application, and no main.py: run"
+            f" {inputs.advise('--start-command COMMAND')} with a server that listens on $PORT; for a static site, give"
+            " --build-command and --output-folder"
+        )
+    warnings = [*builder.warnings, *server.warnings]
     warnings += warn_of_missing_web(inputs.processes, server.command if server.framework else "")
     warnings += [f"the project does not list {' and '.join(added)}, so the build adds them"] * bool(added)
-    warnings += ["package.json is ignored; save and edit the Dockerfile to use it"] * folder.has("package.json")
+    if folder.has("package.json") and inputs.build.build_command is None:
+        flags = "--system-package npm --build-command 'npm ci && npm run build'"
+        warnings.append(f"package.json is ignored; to build its assets, run {inputs.advise(flags)}")
+    command = make_command(start) if start else None
+    if command is not None and server.before:
+        command[-1] = f"{server.before} && {command[-1]}"
+    summary = f"{server.framework}{' on ' * bool(server.framework)}{builder.summary}"
+    port = find_port_flag(start) or _PORT
+    return replace(
+        builder,
+        summary=summary,
+        dockerfile=finish(summary, [builder.dockerfile], port, command),
+        port=port,
+        starts_web=bool(start),
+        warnings=tuple(warnings),
+        start_command=start or None,
+    )
+
+
+def _describe_builder(
+    folder: Folder, inputs: Inputs, installation: Installation, added: list[str], stage: str = ""
+) -> Recipe:
+    """Return a recipe whose Dockerfile ends with the finished build. `added` are further requirements."""
+    version, command = choose_version(folder, installation.max_minor), inputs.build.build_command or ""
     lines = [
-        f"FROM {choose_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}",
+        f"FROM {choose_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}{stage}",
+        *install_system_packages(inputs.build.system_packages),
         *switch_user("/opt/venv", *(["/opt/tools"] if installation.tool else [])),
         "ENV PYTHONUNBUFFERED=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1",
     ]
     if installation.tool:
         tool = shlex.quote(pin_tool(installation.tool, version))
         lines.append(f"RUN python -m venv /opt/tools && /opt/tools/bin/pip install {tool}")
+    steps = run_step(command, inputs, is_trusted=False)
     lines += [
         "RUN python -m venv /opt/venv",
         f"ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:{'/opt/tools/bin:' * bool(installation.tool)}$PATH",
         *["ENV UV_PROJECT_ENVIRONMENT=/opt/venv UV_NO_SYNC=1"] * (installation.tool == "uv"),
         *installation.lines,
         # pip leaves the version alone if another library has brought it.
-        *([install_with_pip(added)] if added else []),
+        *(install_with_pip(added, inputs) if added else []),
         COPY_ALL,
         *installation.after_copy,
         f"ENV PYTHONPATH={'/app:/app/src' if folder.has('src') else '/app'}",
+        *(declare_arguments(inputs) if steps else ()),
+        *steps,
     ]
-    command = make_command(start) if start else None
-    if command is not None and server.before:
-        command[-1] = f"{server.before} && {command[-1]}"
-    summary = f"{server.framework}{' on ' * bool(server.framework)}Python {version} with {installation.manager}"
-    port = find_port_flag(start) or _PORT
     return Recipe(
         method="python",
-        summary=summary,
-        dockerfile=finish(summary, lines, port, command),
-        port=port,
-        starts_web=bool(start),
-        warnings=tuple(warnings),
+        summary=f"Python {version} with {installation.manager}",
+        dockerfile="\n".join(lines),
+        port=_PORT,
+        arguments=tuple(sorted(inputs.arguments)) if steps else (),
+        secrets=inputs.secrets if steps or added or installation.command or installation.after_copy else (),
+        warnings=tuple(installation.warnings),
+        install_command=installation.command,
+        build_command=command,
     )
 
 
@@ -150,7 +184,7 @@ def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
         framework="Django",
         command=command,
         needs={} if has_list else {"django": f"Django~={made_by[1]}.0" if made_by else "Django"},
-        # At the start, because the settings often need secret variables, which builds do not get.
+        # At the start, because the settings often need secret variables, which builds get only on request.
         before=f"python {manage} collectstatic --noinput" if re.search("^STATIC_ROOT", settings, re.MULTILINE) else "",
         warnings=warnings,
     )

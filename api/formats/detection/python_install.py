@@ -6,13 +6,15 @@ import json
 import operator
 import posixpath
 import re
+import shlex
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from msgspec import Struct
 
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.recipe import COPY_ALL, copy_files, is_plain_path, join_names, read_version_file
+from api.formats.detection.recipe import COPY_ALL, Inputs, copy_files, is_plain_path, join_names, read_version_file
+from api.formats.detection.steps import SOURCES_WARNING, reads_only, run_step
 
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
@@ -44,6 +46,8 @@ _PIN = re.compile(r"[\w.-]++\s*+==\s*+([0-9]{1,4})\.([0-9]{1,4})\.([0-9]{1,4})\s
 _CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MAX_INCLUDES = 50
+_INSTALLER = re.compile(r"(?:uv )?pip3? install |pipenv (?:install|sync)\b|.* --no-(?:install-project|root|self)\b")
+"""Commands that install the dependencies, but not the project itself."""
 
 
 class _Metadata(Struct, frozen=True, rename="kebab"):
@@ -77,6 +81,7 @@ class Installation(Struct, frozen=True, kw_only=True):
 
     Attributes:
         libraries: the normalised names of the direct dependencies for production.
+        command: the one that `lines` run; "" if there is nothing to install.
         tool: the package that provides the package manager; "" for pip.
         after_copy: the instructions that need the sources.
         needs_tools: whether a dependency is compiled, or comes from git.
@@ -85,6 +90,7 @@ class Installation(Struct, frozen=True, kw_only=True):
 
     manager: str
     libraries: frozenset[str]
+    command: str
     tool: str = ""
     lines: list[str]
     after_copy: list[str] = []
@@ -93,8 +99,10 @@ class Installation(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
-def install_with_pip(requirements: Iterable[str]) -> str:
-    return f"RUN {json.dumps(['pip', 'install', *requirements])}"
+def install_with_pip(arguments: Iterable[str], inputs: Inputs) -> list[str]:
+    """Return the instructions that run `pip install` with the build secrets."""
+    words = ["pip", "install", *arguments]
+    return run_step(shlex.join(words), inputs) if inputs.secrets else [f"RUN {json.dumps(words)}"]
 
 
 def pin_tool(manager: str, python: str) -> str:
@@ -107,7 +115,7 @@ def pin_tool(manager: str, python: str) -> str:
     return f"{name}=={version}" if version else manager
 
 
-def plan_installation(folder: Folder) -> Installation:
+def plan_installation(folder: Folder, inputs: Inputs) -> Installation:
     """A lock file wins over requirements.txt, which is often exported from it. Raises DetectionError."""
     pyproject, requirements = folder.read_toml("pyproject.toml", _PyProject), folder.find(*_REQUIREMENTS)
     poetry = pyproject.tool.poetry
@@ -133,23 +141,33 @@ def plan_installation(folder: Folder) -> Installation:
             warnings.append(
                 f"uv.lock lacks {join_names(missing)}, so the build updates it; run `uv lock` and commit it"
             )
-        install = f"RUN /opt/tools/bin/{command}"
+        install = run_step(f"/opt/tools/bin/{command}", inputs)
     elif requirements:
         present, declared, is_local = _read_requirements(folder, requirements)
-        install = install_with_pip(["-r", requirements])
+        command, install = f"pip install -r {requirements}", install_with_pip(["-r", requirements], inputs)
     else:
         present, is_local = [], "dependencies" in pyproject.project.dynamic or (folder.has("setup.py") and not declared)
-        install = install_with_pip(["."] if is_local else declared) if is_local or declared else ""
+        wanted = ["."] if is_local else declared
+        command, install = (
+            (f"pip install {shlex.join(wanted)}", install_with_pip(wanted, inputs)) if wanted else ("", [])
+        )
+    warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
+    if (own := inputs.build.install_command) is not None:
+        command, install = own.strip(), run_step(own, inputs, is_trusted=False)
+        manager = next((word for word in re.findall(r"[\w.-]+", own) if word in _MANAGERS), manager)
+        if command and not (is_local or reads_only(folder, command, _INSTALLER, present)):
+            is_local = True
+            warnings.append(SOURCES_WARNING)
     has_scripts = bool(pyproject.project.scripts or (poetry and poetry.scripts))
     needs_tools = any(map(_needs_tools, declared))
-    warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
     return Installation(
         manager=manager or "pip",
         libraries=frozenset(filter(None, map(_normalise, declared))),
+        command=command,
         tool=manager,
-        lines=[*([COPY_ALL] if is_local else copy_files(present)), *filter(None, [install])],
-        after_copy=[install_with_pip(["--no-deps", "--editable", "."])]
-        if has_scripts and folder.has("Procfile")
+        lines=[*([COPY_ALL] if is_local else copy_files(present)), *install],
+        after_copy=install_with_pip(["--no-deps", "--editable", "."], inputs)
+        if has_scripts and (folder.has("Procfile") or inputs.processes)
         else [],
         needs_tools=needs_tools,
         max_minor=None if needs_tools else min(_list_max_minors(declared), default=None),

@@ -7,13 +7,14 @@ import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
-from typing import Literal
+from typing import Any
 
 from msgspec import Struct
 
 from api.formats.compose.loader.built_images import MARKER
 from api.formats.detection.folder import DetectionError, Folder
 from consensus.model.build_settings import BuildSettings
+from consensus.model.stack_build import Method, StackBuild
 
 IGNORED = """\
 **/.git
@@ -36,8 +37,6 @@ _MAX_COMMAND_CHARS = 128 * 1024
 _PLAIN_PATH = re.compile(r"[\w@.][\w@.+ /-]*")
 _PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)([0-9]{2,5})\b")
 
-Method = Literal["dockerfile", "static", "node", "python"]
-
 
 class Inputs(Struct, frozen=True, kw_only=True):
     """What a detector gets besides the files.
@@ -45,11 +44,21 @@ class Inputs(Struct, frozen=True, kw_only=True):
     Attributes:
         processes: the commands in the Procfile, by name.
         arguments: the names of the variables that a build step gets.
+        secrets: the names of the build secrets, which the install step gets, too.
+        build: the stack's build settings. Its start command is in `processes`.
+        set_command: the command line that changes them, without its flags.
     """
 
     images: BuildSettings
     processes: dict[str, str]
     arguments: Collection[str]
+    secrets: tuple[str, ...] = ()
+    build: StackBuild = StackBuild()
+    set_command: str = "hivemind set web"
+
+    def advise(self, flags: str) -> str:
+        """Return the quoted command line that changes a build setting, for a message."""
+        return f"`{self.set_command} {flags}`"
 
 
 class Recipe(Struct, frozen=True, kw_only=True):
@@ -60,6 +69,8 @@ class Recipe(Struct, frozen=True, kw_only=True):
         dockerfile: the generated one; "" if the folder has its own.
         arguments: the variables that the Dockerfile declares.
         starts_web: whether the image's command is the web process. Otherwise, the Procfile names the processes.
+        secrets: the build secrets that the Dockerfile mounts.
+        install_command, build_command, start_command, output_folder: as detected or set; None if the method has none.
     """
 
     method: Method
@@ -69,6 +80,17 @@ class Recipe(Struct, frozen=True, kw_only=True):
     arguments: tuple[str, ...] = ()
     starts_web: bool = True
     warnings: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
+    install_command: str | None = None
+    build_command: str | None = None
+    start_command: str | None = None
+    output_folder: str | None = None
+
+    def describe_build(self) -> StackBuild:
+        """Return the values that build settings can correct. Long commands are shortened."""
+        names = ("install_command", "build_command", "start_command", "output_folder")
+        texts: dict[str, Any] = {name: text[:4000] for name in names if (text := getattr(self, name)) is not None}
+        return StackBuild(build_method=self.method, **texts)
 
 
 def choose_image(template: str, version: str, *, needs_tools: bool = False) -> str:

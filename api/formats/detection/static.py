@@ -6,6 +6,8 @@ import json
 import posixpath
 import shlex
 
+from msgspec.structs import replace
+
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import OWNER, Inputs, Recipe, finish, join_names
 from api.formats.detection.server_code import ServerCode, find_server_code
@@ -18,7 +20,7 @@ COMMAND = [
     "-c",
     'sed "s/@PORT@/$PORT/" /etc/site.conf > /tmp/nginx.conf && exec nginx -e stderr -c /tmp/nginx.conf',
 ]
-HOW_TO_PUBLISH = "to publish it, run `hivemind stack dockerfile --save`, and delete the step that removes it"
+_NO_CODE = ServerCode(paths=[], sources=[], patterns=[], is_complete=True)
 _MAX_REMOVED_CHARS = 50_000
 """A line of a Dockerfile has at most 64 KiB."""
 _CONFIGURATION = r"""daemon off; pid /tmp/nginx.pid; error_log stderr; events {}
@@ -42,41 +44,103 @@ def find_root(folder: Folder) -> str:
     return next((root for root in ROOTS if folder.find(f"{root}/index.html", f"{root}/index.htm")), "")
 
 
+def choose_root(folder: Folder, inputs: Inputs) -> str:
+    """Return the folder of a site that the settings ask for, and that has no build step. Raises DetectionError."""
+    if (chosen := inputs.build.output_folder) is None:
+        root, place = find_root(folder), "the usual folders"
+    else:
+        place = posixpath.normpath(chosen)
+        root = place if folder.is_inside(place) and folder.find(f"{place}/index.html", f"{place}/index.htm") else ""
+    if not root:
+        raise DetectionError(
+            f"output_folder: found no index.html in {place}; name the site's folder with"
+            f" {inputs.advise('--output-folder DIR')}, or the command that makes it with --build-command"
+        )
+    return root
+
+
 def describe_site(folder: Folder, root: str, inputs: Inputs) -> Recipe:
     """Raises DetectionError and OSError."""
     summary = "static site" if root == "." else f"static site in {root}/"
     lines = make_server_stage(inputs, f"{root} /srv/site", is_single_page=False)
-    code = find_server_code(folder, root)
+    code = _find_omitted(folder, root, inputs)
     # Most sites have nothing to remove, and a step after COPY would slow down each edit.
     if code.paths or code.sources or not code.is_complete:
-        lines += remove_paths(code, "/srv/site")
-        lines.append(f"RUN {remove_sources(code, '/srv/site')}")
+        lines += _remove_paths(code, "/srv/site", inputs)
+        lines.append(f"RUN {_remove_sources(code, '/srv/site')}")
     return Recipe(
         method="static",
         summary=summary,
         dockerfile=finish(summary, lines, PORT, COMMAND),
         port=PORT,
-        warnings=warn_of_server_code(code, root),
+        warnings=_warn_of_server_code(code, root, inputs),
+        output_folder=root,
     )
 
 
-def remove_paths(code: ServerCode, site: str) -> list[str]:
+def describe_built_site(
+    folder: Folder, inputs: Inputs, builder: Recipe, outputs: str, root: str, *, is_single_page: bool
+) -> Recipe:
+    """Return the recipe that serves the output of a build. Raises DetectionError and OSError.
+
+    Args:
+        builder: its `dockerfile` is the stage `build`, which leaves its output in /app.
+        outputs: shell patterns for the folders in which the site may be. The setting replaces them.
+        root: the folder that the build copies into the site.
+    """
+    if (chosen := inputs.build.output_folder) is not None:
+        outputs = posixpath.normpath(chosen)
+        root = outputs if folder.has(f"{outputs}/index.html") else root
+    code = _find_omitted(folder, root, inputs)
+    problem = (
+        f"the build has left no index.html in {outputs}; name its folder with 'hivemind set web --output-folder DIR',"
+        " or the command of a server with --start-command"
+    )
+    collect = (
+        f'RUN for site in {outputs} ""; do [ -f "$site/index.html" ] && break; done; \\\n'
+        f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
+        '  rm -rf "$site/node_modules" && cp -RL "$site/." ~/site'
+    )
+    collect += f" && \\\n  {_remove_sources(code, '~/site')}" if code.patterns else ""
+    summary = f"static site, built by {builder.summary}"
+    server = make_server_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
+    lines = [builder.dockerfile, collect, *_remove_paths(code, "/home/app/site", inputs), "", *server]
+    return replace(
+        builder,
+        method="static",
+        summary=summary,
+        dockerfile=finish(summary, lines, PORT, COMMAND),
+        port=PORT,
+        warnings=(*builder.warnings, *_warn_of_server_code(code, root, inputs)),
+        output_folder=" or ".join(dict.fromkeys(outputs.split())),
+    )
+
+
+def _find_omitted(folder: Folder, root: str, inputs: Inputs) -> ServerCode:
+    return _NO_CODE if inputs.build.publish_server_code else find_server_code(folder, root)
+
+
+def _remove_paths(code: ServerCode, site: str, inputs: Inputs) -> list[str]:
     """Return the instruction that deletes the servers in the folder `site` of an image. Raises DetectionError."""
     command = json.dumps(["rm", "-rf", *(f"{site}/{path}" for path in code.paths)])
     if len(command) > _MAX_REMOVED_CHARS:
-        raise DetectionError(f"found a page, but also servers in {join_names(code.paths)}: add a Dockerfile")
+        raise DetectionError(
+            f"found a page, but also servers in {join_names(code.paths)}: name the site's own folder with"
+            f" {inputs.advise('--output-folder DIR')}, or publish everything with --publish-server-code"
+        )
     return [f"RUN {command}"] if code.paths else []
 
 
-def remove_sources(code: ServerCode, site: str) -> str:
+def _remove_sources(code: ServerCode, site: str) -> str:
     """Return the shell command that deletes and reports the files in server languages, also those that a build made."""
     names = " -o ".join(f"-iname '{pattern}'" for pattern in code.patterns)
     return f"find {site} -type f \\( {names} \\) -exec echo warning: omitted server code: {{}} + -exec rm -f {{}} +"
 
 
-def warn_of_server_code(code: ServerCode, root: str) -> tuple[str, ...]:
+def _warn_of_server_code(code: ServerCode, root: str, inputs: Inputs) -> tuple[str, ...]:
     names = [posixpath.normpath(f"{root}/{name}") for name in (*code.paths, *code.sources)]
-    warning = f"a static site runs no server code, so it omits {join_names(names)}; {HOW_TO_PUBLISH}"
+    advice = f"to publish it, run {inputs.advise('--publish-server-code')}"
+    warning = f"a static site runs no server code, so it omits {join_names(names)}; {advice}"
     return (warning,) if names else ()
 
 

@@ -1,6 +1,7 @@
 """Turns flags and files into the specs of apps and jobs.
 
 app_spec.py           the body of ``POST /deploy``, from a file and the flags of ``app deploy``
+build_flags.py        the flags of ``set`` for a stack's build settings
 container_args.py     arguments of a container's command, which come after ``--``
 container_options.py  flags for the settings of containers, named as those of ``docker run``
 env_options.py        flags for the variables of containers

@@ -3,6 +3,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from hivemind.client import models
 from hivemind.client._sync.operations import SyncOperations, given
 from hivemind.client.address import path_part
@@ -26,6 +29,7 @@ class SyncNewStackMethods(SyncOperations):
         branch: str | None = None,
         path: str | None = None,
         format: str | None = None,
+        build: Mapping[str, Any] | None = None,
     ) -> models.RepositoryInspection:
         """Read a git repository, and get its branch, build method, ports and missing variables. Nothing is stored.
 
@@ -39,6 +43,7 @@ class SyncNewStackMethods(SyncOperations):
                 "branch": branch,
                 "path": path,
                 "format": format,
+                "build": build,
             }
         )
         return typed(self.post(f"/stacks/{path_part(name)}/inspect", body), models.RepositoryInspection)

@@ -25,15 +25,18 @@ class SyncStackSettingMethods(SyncOperations):
         *,
         variables: Mapping[str, str | Mapping[str, Any] | None] | None = None,
         services: Mapping[str, Mapping[str, Any]] | None = None,
+        build: Mapping[str, Any] | None = None,
         dry_run: bool | None = None,
         timeout: float | None = None,
     ) -> models.Stack:
         """Change the settings of a stack, which every later deploy keeps, and deploy them atomically.
 
         The deploy has the running source and images. A stack that does not exist yet gets them with its first
-        deploy.
+        deploy. Build settings are only stored, for the next build.
         """
-        body = given({"variables": variables, "services": services, "dry_run": dry_run, "timeout": timeout})
+        body = given(
+            {"variables": variables, "services": services, "build": build, "dry_run": dry_run, "timeout": timeout}
+        )
         return typed(self.patch(f"/stacks/{path_part(name)}/settings", body), models.Stack)
 
     def stack_variables(self, name: str) -> models.StackVariables:

@@ -375,6 +375,7 @@ from hivemind.client.models.stack_runs import (
 )
 from hivemind.client.models.stack_settings import (
     BuildSettings,
+    StackBuild,
     StackDatabase,
     StackFieldSetting,
     StackRoute,
@@ -653,6 +654,7 @@ __all__ = [
     "Stack",
     "StackBackup",
     "StackBackupResult",
+    "StackBuild",
     "StackDatabase",
     "StackDeploy",
     "StackDeployAdoption",

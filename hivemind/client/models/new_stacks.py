@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
+from hivemind.client.models.stack_settings import StackBuild
 from hivemind.client.models.stacks import WebPort
 
 
@@ -14,11 +15,13 @@ class StackName(Struct, frozen=True, kw_only=True):
     Attributes:
         domain: an unused name below the setting `domains.base`; null without that setting.
         has_settings: false until all nodes have version 0.7.0.
+        has_build_settings: false until all nodes have version 0.8.0.
     """
 
     is_taken: bool
     domain: str | None
     has_settings: bool
+    has_build_settings: bool = False
 
 
 class RepositoryInspection(Struct, frozen=True, kw_only=True):
@@ -34,6 +37,9 @@ class RepositoryInspection(Struct, frozen=True, kw_only=True):
     missing_variables: list[str] = field(default_factory=list)
     folders: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    build: StackBuild | None = None
+    application: str = ""
+    env_file_variables: list[str] = field(default_factory=list)
     branch: str
     branches: list[str]
     commit_hash: str

@@ -8,6 +8,32 @@ from typing import Any
 from msgspec import Struct, field
 
 
+class StackBuild(Struct, frozen=True, kw_only=True):
+    """How a project without a compose file is built. Null leaves a value to the detector.
+
+    Attributes:
+        build_method: `dockerfile` is the project's own. A method also makes deploys ignore a compose file.
+        install_command: shell commands. An empty one skips its step.
+        build_command: shell commands. An empty one skips its step.
+        start_command: the shell command of the service `web`.
+        output_folder: the folder to serve as a static site.
+        system_packages: Debian packages for the image that runs these commands.
+        publish_server_code: whether a static site includes files that look like server code.
+        ignore_env_file: whether deploys ignore the project's ``.env``, also beside a compose file.
+        secrets: the variables that the install and build steps get as build secrets.
+    """
+
+    build_method: str | None = None
+    install_command: str | None = None
+    build_command: str | None = None
+    start_command: str | None = None
+    output_folder: str | None = None
+    system_packages: list[str] = field(default_factory=list)
+    publish_server_code: bool = False
+    ignore_env_file: bool = False
+    secrets: list[str] = field(default_factory=list)
+
+
 class StackDatabase(Struct, frozen=True, kw_only=True):
     """An added database.
 
@@ -77,6 +103,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         unused: whether its service is gone, or the files do not use it.
         expand: as it was set.
         override_database: as it was set.
+        build: whether builds get it as a build secret.
     """
 
     name: str
@@ -88,16 +115,25 @@ class StackVariable(Struct, frozen=True, kw_only=True):
     unused: bool = False
     expand: bool = False
     override_database: bool = False
+    build: bool = False
 
 
 class StackSettings(Struct, frozen=True, kw_only=True):
-    """The variables and routes of a stack, whatever their source, and its other settings."""
+    """The variables and routes of a stack, whatever their source, and its other settings.
+
+    Attributes:
+        is_generated: whether the stack was deployed without a compose file, so that `build` applies.
+        is_build_pending: whether the last deploy of the files had other build settings.
+    """
 
     name: str
     variables: list[StackVariable]
     routes: list[StackRoute]
     services: list[StackServiceSettings]
     databases: list[StackDatabase]
+    build: StackBuild | None = None
+    is_generated: bool = False
+    is_build_pending: bool = False
 
 
 class BuildSettings(Struct, frozen=True, kw_only=True):
@@ -118,6 +154,8 @@ class StackVariables(Struct, frozen=True, kw_only=True):
         has_own_files: whether the stack has services from files that were not generated.
         unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
             deploy of the files, because a running app may not need them.
+        build: the stack's build settings.
+        build_secrets: the values for `build.secrets`, as in `variables`.
     """
 
     variables: dict[str, str]
@@ -125,3 +163,5 @@ class StackVariables(Struct, frozen=True, kw_only=True):
     has_own_files: bool = False
     database_variables: dict[str, str] = field(default_factory=dict)
     unset_database_urls: list[str] = field(default_factory=list)
+    build: StackBuild | None = None
+    build_secrets: dict[str, str] = field(default_factory=dict)

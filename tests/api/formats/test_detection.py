@@ -19,6 +19,7 @@ from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project
 from consensus.model.build_settings import BuildSettings
+from consensus.model.stack_build import StackBuild
 from hivemind.deploying.build_context import read_context
 from hivemind.deploying.project_files import read_project
 from runtime.builds.base_images import base_images, find_obstacle, list_context_sources
@@ -58,8 +59,11 @@ def make(tmp_path):
     return make
 
 
-def generate(folder, variables=None, images=None):
-    return generate_project(Folder(folder), images or BuildSettings(), variables or {})
+def generate(folder, variables=None, images=None, **build):
+    chosen = StackBuild(**build)
+    assert not list(chosen.problems())
+    images = images or BuildSettings()
+    return generate_project(Folder(folder), images, variables or {}, settings=chosen, secrets=chosen.secrets)
 
 
 def load(folder, monkeypatch):
@@ -312,7 +316,7 @@ def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(ma
     generated = generate(folder, variables)
     assert generated.recipe.arguments == ("MODE", "VITE_URL")
     assert generated.recipe.dockerfile.index("ARG") > generated.recipe.dockerfile.index("npm install")
-    assert "VITE_KEY is secret, so the build does not get it" in generated.warnings
+    assert re.match("VITE_KEY is secret, so the build does not get it.*--build VITE_KEY", generated.warnings[-1])
     files = ComposeFiles(file=generate(folder).compose)
     for name, arguments in (("VITE_NEW", {"VITE_NEW": "1"}), ("OTHER", {})):
         document = reading.read_project("shop", files, stack_variables={name: "1"}).compose
@@ -338,7 +342,7 @@ def test_git_data_and_variables_stay_out_of_the_image(make):
         ({"go.mod": "", "index.html": ""}, r"found go.mod \(Go\).*add a Dockerfile"),
         ({"index.php": "", "index.html": ""}, r"found index.php \(PHP\)"),
         ({"Gemfile": "", "package.json": package({"build": "vite build"}, ["vite"])}, r"found Gemfile \(Ruby\)"),
-        ({"requirements.txt": "", "index.html": ""}, "found a Python project.*add a Procfile"),
+        ({"requirements.txt": "", "index.html": ""}, "found a Python project.*--start-command"),
         ({"package.json": "{}"}, "found package.json, but nothing to start"),
         ({"package.json": "{,}"}, "package.json: JSON is malformed"),
         ({"package.json": '{"scripts": []}'}, "package.json: Expected `object`.*scripts"),

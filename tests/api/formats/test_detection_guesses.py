@@ -11,9 +11,10 @@ from itertools import product
 import pytest
 
 from api.formats.detection.folder import DetectionError
+from consensus.model.stack_build import StackBuild
 from hivemind.deploying.events import DeployWarning
 from hivemind.deploying.project_files import Application, read_project
-from runtime.builds.base_images import base_images, list_instructions
+from runtime.builds.base_images import base_images, list_context_sources, list_instructions
 from tests.api.formats.test_detection import DJANGO, FASTAPI, PROJECT, SERVER, generate, load, make, package
 
 __all__ = ["make"]
@@ -58,7 +59,7 @@ def test_a_static_site_omits_server_code_at_any_depth(make, tmp_path, root, more
             text = re.sub("/srv/site|/home/app/site|~/site", str(site), rest)
             subprocess.run(json.loads(text) if text[0] == "[" else ["sh", "-c", text], cwd=folder, check=True)
     assert {str(each.relative_to(site)) for each in site.rglob("*") if each.is_file()} == {"index.html", *PUBLIC}
-    assert re.search(r"so it omits \S*backend, .*stack dockerfile --save", " ".join(generated.warnings))
+    assert re.search(r"so it omits \S*backend, .*--publish-server-code", " ".join(generated.warnings))
 
 
 def test_a_site_without_server_code_has_no_further_step(make):
@@ -224,3 +225,130 @@ def test_a_deploy_lists_the_names_that_it_takes_from_env(make, monkeypatch):
 def test_the_files_that_the_detector_reads_are_not_stored_with_the_stack(make, monkeypatch):
     _, source = load(make({"index.html": PAGE, ".env": "A=1", **PUBLIC, **PRIVATE}), monkeypatch)
     assert (source["files"], source["variables"]) == ({}, "A=1")
+
+
+WORKSPACE = {
+    "package.json": package({"build": "turbo build"}, workspaces=["apps/*"]),
+    "apps/api/package.json": package({"start": "node main.js"}),
+}
+
+
+@pytest.mark.parametrize(
+    ("files", "build", "method", "expected"),
+    [
+        (WORKSPACE, {"start_command": "node apps/api/main.js"}, "node", "exec node apps/api/main.js"),
+        (WORKSPACE, {"output_folder": "apps/web/dist/"}, "static", 'for site in apps/web/dist ""'),
+        (SERVER, {"build_method": "static", "build_command": "bunx a"}, "static", "--force bun@"),
+        ({**SERVER, "Dockerfile": "FROM a"}, {"build_method": "node"}, "node", "exec node server.js"),
+        ({**SERVER, "requirements.txt": "", "main.py": ""}, {"build_method": "node"}, "node", "FROM node"),
+        ({"requirements.txt": "", "a.py": ""}, {"start_command": "python a.py"}, "python", "exec python a.py"),
+        (
+            {"requirements.txt": "mkdocs"},
+            {"build_command": "mkdocs build", "output_folder": "site"},
+            "static",
+            "python",
+        ),
+        ({"main.py": ""}, {"install_command": "uv pip install a", "build_command": "b"}, "python", "install uv=="),
+        (
+            {"hugo.toml": ""},
+            {"build_method": "static", "build_command": "hugo", "system_packages": ("hugo",)},
+            "static",
+            "recommends hugo",
+        ),
+        (
+            {"a/package.json": "{}"},
+            {"build_method": "node", "start_command": "node a"},
+            "node",
+            "COPY --chown=1000:1000 . .",
+        ),
+        ({"out/a/index.html": "", "go.mod": ""}, {"output_folder": "out/a"}, "static", "out/a /srv/site"),
+    ],
+)
+def test_settings_correct_a_guess(make, files, build, method, expected):
+    folder = make(files)
+    recipe = generate(folder, **build).recipe
+    assert (recipe.method, expected in recipe.dockerfile) == (method, True), recipe.dockerfile
+    assert all(name == "." or any(folder.glob(name)) for name in list_context_sources(recipe.dockerfile))
+
+
+@pytest.mark.parametrize(
+    ("files", "build", "expected"),
+    [
+        (WORKSPACE, {}, "workspace.*--start-command.*--output-folder"),
+        (VITE, {"build_method": "node"}, "nothing to start: .*--start-command"),
+        (SERVER, {"build_method": "dockerfile"}, "build_method: the project has no Dockerfile"),
+        ({"index.html": ""}, {"output_folder": "out"}, "output_folder: found no index.html in out"),
+        ({"index.html": ""}, {"start_command": "a"}, "start_command: .*--build-method"),
+    ],
+)
+def test_settings_that_do_not_fit_the_project_are_refused(make, files, build, expected):
+    with pytest.raises(DetectionError, match=expected):
+        generate(make(files), **build)
+
+
+@pytest.mark.parametrize(
+    "build",
+    [
+        {"start_command": " "},
+        {"start_command": "a", "output_folder": "dist"},
+        {"build_command": "a\0"},
+        {"build_command": "a" * 4001},
+        {"install_command": "echo $(HIVEMIND_SECRET_KEY)"},
+        *({"output_folder": text} for text in ("", "/etc", "a/../..", "a b", "$(a)", "a\n", "-a", "*")),
+        *({"system_packages": (text,)} for text in ("-y", "a;b", "git\n", "git-")),
+        *({"secrets": (text,)} for text in ("NODE_ENV", "A,uid=0", "A\n")),
+    ],
+)
+def test_invalid_settings_name_their_field(build):
+    assert [field for field, _ in StackBuild(**build).problems()] == [next(iter(build))]
+
+
+@pytest.mark.parametrize("secrets", [(), ("TOKEN",)])
+@pytest.mark.parametrize("files", [SERVER, {"main.py": ""}])
+def test_a_command_never_becomes_an_instruction(make, files, secrets):
+    text = 'cat <<EOF "$A" \\\nEOF\nUSER root\n# é\x85 \\'
+
+    def list_steps(command):
+        commands = dict.fromkeys(("install_command", "build_command", "start_command"), command)
+        return list(list_instructions(generate(make(files), secrets=secrets, **commands).recipe.dockerfile))
+
+    steps = list_steps(text)
+    assert [key for key, _ in steps] == [key for key, _ in list_steps("a; b")]
+    scripts = [json.loads(rest[rest.index('["sh"') :])[2] for _, rest in steps if '["sh"' in rest]
+    assert [script.endswith(text) for script in scripts] == [True] * 3
+
+
+def test_a_dockerfile_takes_the_start_command_and_the_secrets_that_it_mounts(make):
+    folder = make({"Dockerfile": "FROM a\nRUN --mount=type=secret,id=A a\nCMD b"})
+    generated = generate(folder, start_command="serve --port 81", build_command="make", secrets=("A", "B"))
+    assert (generated.port, generated.recipe.secrets, "exec serve" in generated.compose) == (81, ("A",), True)
+    assert re.search("ignores the settings build_command.*does not use the build secret B", str(generated.warnings))
+
+
+def test_a_setting_publishes_server_code(make):
+    for more in ({}, VITE):
+        generated = generate(make({"index.html": "", "public/a.php": "", **more}), publish_server_code=True)
+        assert "php" not in generated.recipe.dockerfile + str(generated.warnings)
+
+
+@pytest.mark.parametrize(
+    ("files", "install", "needs_sources"),
+    [
+        (SERVER, None, False),
+        (SERVER, "npm install --legacy-peer-deps", False),
+        ({**SERVER, "api/package.json": "{}"}, "npm install --prefix api", True),
+        (SERVER, "npm install && ./setup.sh", True),
+        ({"main.py": "", "requirements.txt": "a"}, None, False),
+        ({"main.py": "", "requirements.txt": "a"}, "pip install --pre -r requirements.txt", False),
+        ({"main.py": "", "requirements.txt": "a"}, "pip install .", True),
+    ],
+)
+def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sources):
+    variables = {name: f"$(HIVEMIND_SECRET_{name})" for name in ("TOKEN", "OTHER")}
+    variables |= {"VITE_URL": "a", "NODE_ENV": "test", "HIVEMIND_DB__DATABASE_URL": "b"}
+    generated = generate(make(files), variables, install_command=install, build_command="make", secrets=("TOKEN",))
+    before, install_step, build_step = generated.recipe.dockerfile.split("RUN --mount=type=secret,id=TOKEN,uid=1000")
+    assert ("." in list_context_sources(before), "reinstalls" in str(generated.warnings)) == (needs_sources,) * 2
+    declared = [re.findall("^ARG (.*)", text, re.MULTILINE) for text in (before, install_step, build_step)]
+    assert declared == [["HIVEMIND_BUILD_SECRETS"], ["VITE_URL", "HIVEMIND_BUILD_SECRETS"], []]
+    assert generated.withheld == ["DATABASE_URL", "OTHER"]

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from api.formats.detection.description import InspectionRequest
 from api.formats.detection.inspection import describe_checkout
 from consensus.model.build_settings import BuildSettings
 from tests.support.stack_site import write_files
@@ -105,7 +106,10 @@ def measure(root: Path, reader: str, text: str) -> float:
     escaped = {name: json.dumps(text)[1:-1] if name == "package.json" else text for name in files}
     write_files(root / reader, {name: content.replace(TEXT, escaped[name]) for name, content in files.items()})
     began_s = time.thread_time()
-    describe_checkout((root / reader).resolve(), "", "auto", BuildSettings(), {})
+    checkout = str((root / reader).resolve())
+    describe_checkout(
+        InspectionRequest(checkout=checkout, path="", format="auto", images=BuildSettings(), variables={})
+    )
     return time.thread_time() - began_s
 
 

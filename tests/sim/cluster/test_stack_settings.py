@@ -269,6 +269,38 @@ def test_a_rollback_restores_the_variables_and_keeps_domains_and_added_services(
         shop.deploy(3)
 
 
+def test_build_settings_are_saved_for_the_next_deploy_and_roll_back_with_it(shop):
+    def change(*words, **options):
+        return shop.run(words[0], "web", "-n", shop.name, *words[1:], **options)
+
+    def list_settings():
+        return {each["field"]: each["value"] for each in json.loads(change("set", "-o", "json"))}
+
+    (shop.folder / ".env").write_text("GREETING=development")
+    change("set", "--system-package", "git", "--install-command", "")
+    shop.deploy(1)
+    assert "the next build gets the change of ignore_env_file" in change("set", "--ignore-env-file")
+    shop.deploy(2)
+    change("unset", "ignore-env-file")
+    assert "is of the build settings (ignore_env_file)" in shop.run("rollback", shop.name, fails=True)
+    assert shop.read("VERSION", "GREETING") == ["2", "hello"]
+    change("set", "--ignore-env-file")
+    shop.env("set", "--build", "--secret", "KEY=stack-secret")
+    shop.env("set", "--build", "CRASH=", "--service", "web", fails=True)
+    assert [shop.list_variables()[None, "KEY"]["build"], shop.read("KEY")] == [True, ["stack-secret"]]
+    assert "build settings: secrets" in shop.run("rollback", shop.name)
+    assert "build settings: ignore_env_file" in shop.run("rollback", shop.name, "--to", 1)
+    assert shop.read("VERSION", "GREETING") == ["1", "development"]
+    assert list_settings() == {"install_command": "", "system_packages": ["git"]}
+
+    assert "build.output_folder: expected a path" in change("set", "--output-folder", "../a", fails=True)
+    assert "share the build of web" in shop.run("set", "migrate", "-n", shop.name, "--start-command", "a", fails=True)
+    assert "--prune" in change("set", "--build-method", "node")
+    assert "do not follow the stack's present build settings" in shop.deploy(3)
+    change("unset", "--all")
+    assert list_settings() == {}
+
+
 def test_git_variables_are_settings(shop, git):
     shop.write(1)
     shop.push(git, "--variable", "GREETING=good")
@@ -365,6 +397,7 @@ def test_bad_changes_name_their_field_and_change_nothing(shop):
 
 def test_clones_exports_and_restores_have_the_settings(shop):
     shop.deploy(1, mem_limit="32M")
+    shop.run("set", "web", "-n", shop.name, "--start-command", "serve")
     shop.set_everything()
     shop.run("stack", "export", shop.name, "--directory", shop.folder / "out")
     services = load([shop.folder / "out" / "compose.yaml"], environment={"TOKEN": "pw"}).document["services"]
@@ -388,6 +421,8 @@ def test_clones_exports_and_restores_have_the_settings(shop):
     shop.admin("backup", "restore", shop.name, "--yes")
     shop.deploy(3)
     shop.check_everything("3")
+    for name in (shop.name, copy):
+        assert shop.request("GET", f"/stacks/{name}/settings")["build"] == {"start_command": "serve"}
 
 
 _SHOWN_FIELDS = {

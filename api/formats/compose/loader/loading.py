@@ -78,6 +78,7 @@ class Project(Struct, frozen=True, kw_only=True):
         interpolated: the places and original texts of the values that use variables.
         decrypted: the field of that name for its deploy.
         build_secrets: by name, a function that reads the value; None for an unset variable. It raises ComposeError.
+        build_advice: what the error of a failed build adds; "" for nothing.
         stack_variables: those of the stack's settings that it was read with.
         adoption: the field of that name for its deploy; None unless that adopts a compose project.
         shared_paths: in an adoption, the mounted paths that other containers use, too.
@@ -95,6 +96,7 @@ class Project(Struct, frozen=True, kw_only=True):
     interpolated: frozenset[tuple[str, str]] = frozenset()
     decrypted: tuple[Mapping[str, Any], ...] = ()
     build_secrets: Mapping[str, Callable[[], bytes | None]] = {}
+    build_advice: str = ""
     stack_variables: Mapping[str, str] = {}
     adoption: Mapping[str, Any] | None = None
     shared_paths: frozenset[Path] = frozenset()

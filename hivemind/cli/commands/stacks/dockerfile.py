@@ -20,19 +20,21 @@ from hivemind.terminal.remarks import print_remark, warn
 def dockerfile(session: Session, name: str | None, save: bool) -> None:
     """Print the Dockerfile that a deploy generates for this directory.
 
-    It has the cluster's base images, and the variables of the stack NAME as build arguments.
+    It has the cluster's base images, and follows the build settings and variables of the stack NAME.
     """
     from api.formats.compose.loader.loading import find_files_in
     from api.formats.detection.recipe import IGNORED
     from api.formats.text_files import decode_file
 
-    inputs = fetch_stack_variables(session, resolve_stack(name or "."))
-    generated = generate(Path.cwd(), Path.read_bytes, inputs, {})
+    stack = resolve_stack(name or ".")
+    inputs = fetch_stack_variables(session, stack)
+    generated = generate(stack, Path.cwd(), Path.read_bytes, inputs, {})
     if not generated.recipe.dockerfile:
         raise click.ClickException(f"this directory has its own {generated.recipe.summary}, so none is generated")
     for warning in generated.warnings:
         warn(warning)
-    if found := find_files_in(Path.cwd()):
+    method = inputs.build.build_method
+    if found := [] if method else find_files_in(Path.cwd()):
         warn(f"deploys use {found[0].name} instead, unless they have --type dockerfile")
     if not save:
         click.echo(generated.recipe.dockerfile, nl=False)
@@ -47,4 +49,5 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
         raise click.ClickException(f"{ignore}: {error}") from None
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}") from None
-    print_remark(f"Saved Dockerfile and .dockerignore.{'' if found else ' Deploys now use them.'}")
+    use = f" Deploys use them after `hivemind set web -n {stack} --build-method dockerfile`."
+    print_remark(f"Saved Dockerfile and .dockerignore.{use if found or method else ' Deploys now use them.'}")

@@ -44,6 +44,7 @@ def env() -> None:
 def _make_readable(row: Row) -> Row:
     note = "unused" if row["unused"] else "overrides the files" if row["overrides"] else None
     note = note or ("replaces the database's URL" if row.get("override_database") else None)
+    note = ", ".join(filter(None, (note, "build secret" * row.get("build", False)))) or None
     return {**row, "value": "(secret)" if row["secret"] else row["value"].replace("\n", "\\n"), "note": note}
 
 
@@ -57,16 +58,29 @@ def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
 
 
 def _change(
-    session: Session, variables: Mapping[str, object], *, stack: str | None, service: str | None, **options: Any
+    session: Session,
+    variables: Mapping[str, object],
+    build: Mapping[str, bool] = {},
+    *,
+    stack: str | None,
+    service: str | None,
+    **options: Any,
 ) -> None:
+    """`build`: by name, whether a variable is a build secret."""
     changes = {"variables": variables}
-    body = changes if service is None else {"services": {service.lower(): changes}}
+    body: dict[str, Any] = changes if service is None else {"services": {service.lower(): changes}}
+    body |= {"build": {"secrets": build}} if build else {}
     change_settings(session, choose_stack(session, stack), body, **options)
 
 
 @env.command("set")
 @click.argument("assignments", nargs=-1, required=True, metavar="NAME=VALUE...")
 @_add_secret_option
+@click.option(
+    "--build/--no-build",
+    default=None,
+    help="Give the variables to the install and build steps, as build secrets (default: as before).",
+)
 @click.option("--expand", is_flag=True, help="Fill ${NAME} at each deploy, as with an added database's URL or parts.")
 @click.option(
     "--override-database/--no-override-database",
@@ -79,28 +93,39 @@ def set_variables(
     session: Session,
     assignments: Sequence[str],
     secret: bool | None,
+    build: bool | None,
     expand: bool,
     override_database: bool | None,
     **options: Any,
 ) -> None:
     """Set variables, and deploy them.
 
-    With --secret and a single NAME without a value, the value is prompted for or read from standard input.
+    With --secret and a single NAME without a value, the value is prompted for or read from standard input. Otherwise,
+    --build and --no-build take the NAME of an existing variable, or of an added database's URL.
 
     \b
     hivemind env set -n shop --expand 'BROKER=${REDIS_URL}/1'
+    hivemind env set -n shop --build --secret NPM_TOKEN
+    hivemind env set -n shop --build DATABASE_URL
     """
     # Older nodes refuse these fields.
     flags = {"expand": True} if expand else {}
     flags |= {} if override_database is None else {"override_database": override_database}
-    values = {}
+    if build is not None and options["service"] is not None:
+        raise click.UsageError("--build is for stack variables, because all services share one build: omit --service")
+    values, marks = {}, {}
     for number, text in enumerate(assignments, 1):
         name, has_value, value = text.partition("=")
+        marks |= {} if build is None else {name: build}
+        if not has_value and build is not None and secret is None and not flags and "=" not in "".join(assignments):
+            continue
         if not has_value and not (secret and len(assignments) == 1):
             # The word may be the second half of a password.
             raise click.UsageError(f"argument {number}: expected NAME=VALUE; quote a value that contains spaces")
         values[name] = value if has_value else _read_secret_value()
-    _change(session, {name: {"value": text, "secret": secret, **flags} for name, text in values.items()}, **options)
+    _change(
+        session, {name: {"value": text, "secret": secret, **flags} for name, text in values.items()}, marks, **options
+    )
 
 
 def _read_secret_value() -> str:

@@ -12,6 +12,7 @@ from hivemind.cli.commands.stacks.deploys import make_timeout_option
 from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, take_build_change
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.patch_flags import make_change
 from hivemind.cli.specs.spec_options import add_field_options
@@ -61,6 +62,7 @@ def _locate(session: Session, stack: str | None, service: str) -> tuple[str, str
     metavar="FIELD[.KEY]",
     help="Remove a value that the stack's files have, such as ports.5432/tcp (repeatable).",
 )
+@add_build_options
 @add_field_options
 @add_strategy_options
 @_add_detach_option
@@ -71,21 +73,36 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
     """Change a stack's service, or add a worker or cron job. Pushes and later deploys keep the change.
 
     Mounts, ports, domains and variables are added to the service's. ARGS after -- replace the command's arguments.
-    Without flags, list the service's settings.
+    Without flags, list the service's settings. The build flags are for `web` in a project without a compose file, and
+    take effect with its next build.
 
     \b
     hivemind set web -n shop --volume uploads:/app/uploads --health-http /up
     hivemind set web -n shop --redirect www.example.com=example.com
+    hivemind set web -n shop --start-command 'node apps/api/main.js' --system-package ffmpeg
     hivemind set worker -n shop --extends web -- celery -A shop worker
     hivemind set cleanup -n shop --extends web --schedule @daily -- python manage.py clearsessions
     """
     stack, name = _locate(session, stack, name)
-    if not make_change({}, **options):
-        _require_service(session, stack, name)
-        show(session.output, list(_list_settings(session, fetch_settings(session, stack), name)), _COLUMNS)
+    build = take_build_change(name, options)
+    change = make_change({}, **options) and make_change(_fetch_spec(session.in_namespace(stack), name), **options)
+    if build or change:
+        _send(session, stack, name, change, build, detach=detach, timeout=timeout)
         return
-    change = make_change(_fetch_spec(session.in_namespace(stack), name), **options)
-    change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)
+    settings = fetch_settings(session, stack)
+    if not (rows := list(_list_settings(session, settings, name))):
+        _require_service(session, stack, name)
+    show(session.output, rows, _COLUMNS)
+    if name == BUILT_SERVICE and settings.get("is_build_pending"):
+        print_remark("The running version was built with other build settings; the next deploy applies these.")
+
+
+def _send(
+    session: Session, stack: str, service: str, change: Mapping[str, Any], build: Mapping[str, Any], **options: Any
+) -> None:
+    # Older nodes refuse `build`.
+    body = {"services": {service: change} if change else {}} | ({"build": build} if build else {})
+    change_settings(session, stack, body, **options)
 
 
 def _require_service(session: Session, stack: str, name: str) -> None:
@@ -109,14 +126,14 @@ def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
 
 def _list_settings(session: Session, settings: Mapping[str, Any], service: str) -> Iterator[dict[str, Any]]:
     """Yield a service's saved fields, under the names that `unset` takes."""
-    own = next((each for each in settings["services"] if each["name"] == service), None)
-    if own is None:
-        return
+    build = settings.get("build", {}) if service == BUILT_SERVICE else {}
+    own = next((each for each in settings["services"] if each["name"] == service), {"resources": {}, "replicas": None})
 
     def is_saved(row: Mapping[str, Any]) -> bool:
         return bool(row["service"] == service and row["source"] == "setting")
 
-    values = {"extends": own["extends"]} if own.get("extends") else {}
+    values = {field: build[field] for field in BUILD_FIELDS if field in build}
+    values |= {"extends": own["extends"]} if own.get("extends") else {}
     values |= {each["field"]: each["value"] for each in own.get("fields", ())}
     values |= {f"resources.{key}": amount for key, amount in own["resources"].items()}
     values |= {} if own["replicas"] is None else {"replicas": own["replicas"]}
@@ -155,6 +172,7 @@ def unset(
 
     \b
     hivemind unset web -n shop health_check volumes./app/uploads
+    hivemind unset web -n shop start_command
     hivemind unset worker -n shop --all
     """
     stack, name = _locate(session, stack, name)
@@ -163,21 +181,23 @@ def unset(
     if "extends" in fields:
         raise click.UsageError(f"{name} cannot run without the service that it extends; --all deletes it")
     parts = (each.partition(".") for each in fields)
-    change: dict[str, Any] = {"unset": [field.replace("-", "_") + dot + _trim_path(key) for field, dot, key in parts]}
+    names, is_added = [field.replace("-", "_") + dot + _trim_path(key) for field, dot, key in parts], False
     if is_all:
         settings = fetch_settings(session, stack)
         if any(each["name"] == name for each in settings["databases"]):
             raise click.UsageError(f"{name} is a database: name its fields, or use `hivemind database rm`")
         is_added = any(each["name"] == name and (each["spec"] or each.get("extends")) for each in settings["services"])
-        saved = [each["field"] for each in _list_settings(session, settings, name)]
-        if not (is_added or saved):
+        names = [each["field"] for each in _list_settings(session, settings, name)]
+        if not (is_added or names):
             _require_service(session, stack, name)
             print_remark(f"Service {name} of stack {stack} has no settings.")
             return
-        change = {"spec": None} if is_added else {"unset": saved}
+    build = dict.fromkeys(each for each in names if each in BUILD_FIELDS and name == BUILT_SERVICE)
+    others = [each for each in names if each not in build]
+    change: dict[str, Any] = {"spec": None} if is_added else {"unset": others} if others else {}
     if may_ask(yes=yes) and any(each.partition(".")[0] == "volumes" for each in change.get("unset", ())):
         _confirm_unmount(session, stack, {"services": {name: change}})
-    change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)
+    _send(session, stack, name, change, build, detach=detach, timeout=timeout)
 
 
 def _trim_path(key: str) -> str:

@@ -54,6 +54,8 @@ def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *,
     if response["deploy"] is not None:
         mode = DeployMode(watched=not detach, timeout_s=timeout)
         response = deploys.conclude(session, Submission(stack, response), mode)
+    elif "build" in changes and session.output == "table":
+        print_remark(f"Saved the build settings of stack {stack}.")
     if response["objects"] or session.output != "table":
         show_changes(session, response)
 

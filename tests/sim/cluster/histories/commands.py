@@ -227,7 +227,7 @@ async def _change_setting(call: Call) -> None:
     response = await call.send(make_request(change))
     change.answered_s = trio.current_time()
     if response["deploy"] is None:
-        # The stack has no services, so the setting waits for its next deploy.
+        # A build setting, or one of a stack without services, waits for its next deploy.
         operation.effect = Effect.NONE
     else:
         await call.follow_deploy(response)

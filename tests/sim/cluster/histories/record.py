@@ -40,7 +40,7 @@ class Effect(enum.Flag):
 
 @dataclass(frozen=True)
 class Key:
-    """A setting. `kind` is `variable`, `field`, `domain`, `database` or `extension`;
+    """A setting. `kind` is `variable`, `field`, `build`, `domain`, `database` or `extension`;
 
     `service` is None for the stack's own."""
 

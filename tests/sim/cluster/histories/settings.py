@@ -15,7 +15,7 @@ from tests.sim.cluster.histories.user import User
 COMMON_VALUES = ("postgres", "data", "shop", "redis")
 """These occur in the paths, commands, images and URLs of services that do not use the variable."""
 _KINDS = ("variable", "secret", "domain", "stack-variable", "stack-secret", "database", "postgres")
-_KINDS += ("field", *EXTENSIONS)
+_KINDS += ("field", "build", *EXTENSIONS)
 CHOICES = (
     *_KINDS,
     *_KINDS,
@@ -40,12 +40,13 @@ def make_change(record: Record, service: str, kind: str, text: str = "") -> Chan
         "database": Key("database", "redis"),
         "postgres": Key("database", "pg"),
         "field": Key("field", "hostname", service),
+        "build": Key("build", "build_command"),
         **{name: Key("extension", name) for name in EXTENSIONS},
     }[kind]
     if is_removal and kind == "domain":
         key = next((each for each in reversed(list_keys(record)) if each.kind == "domain"), key)
     is_secret = None if kind == "stack-secret-value" else kind.endswith("secret")
-    text = {"variable": text, "field": text, "extension": service}.get(key.kind, "")
+    text = {"variable": text, "field": text, "build": text, "extension": service}.get(key.kind, "")
     return Change(key, None if is_removal else text, is_secret, trio.current_time())
 
 
@@ -56,6 +57,8 @@ def make_request(change: Change) -> dict[str, Any]:
         return {"services": {key.name: database}}
     if key.kind == "field":
         return {"services": {key.service: {"unset": [key.name]} if is_removal else {"patch": {key.name: change.text}}}}
+    if key.kind == "build":
+        return {"build": {key.name: change.text}}
     if key.kind == "extension":
         added = {"extends": change.text, "patch": {"args": ["worker"], **EXTENSIONS[key.name]}}
         return {"services": {key.name: {"spec": None} if is_removal else added}}
@@ -117,6 +120,7 @@ def _map_listed(response: dict[str, Any]) -> dict[Key, Value]:
     return {
         **{Key("variable", it["name"], it["service"]): Value(it["value"] or "", it["secret"]) for it in variables},
         **{Key("domain", each["route"]["domain"], each["service"]): Value("") for each in routes},
+        **{Key("build", name): Value(text) for name, text in response["build"].items()},
         **{Key("database", each["name"]): Value("") for each in response["databases"]},
         **{Key("extension", it["name"]): Value(it["extends"]) for it in response["services"] if it["extends"]},
         **{

@@ -13,7 +13,7 @@ export const NAME_PATTERN = "[a-z0-9][a-z0-9._\\-]*";
 /** The namespaces in which the user may deploy; null: all. */
 export const ownNamespaces = () => greeting.value?.operations["POST /deploy"] ?? null;
 
-/** @param {string} name @returns {Promise<{is_taken: boolean, domain: string | null, has_settings: boolean}>} */
+/** @param {string} name @returns {Promise<{is_taken: boolean, domain: string | null, has_settings: boolean, has_build_settings: boolean}>} */
 export const checkName = (name) => get(`/stacks/${part(name)}/availability`);
 
 /** A name for the stack of a repository or an image: its own, or else an unused one that the user may have. @param {string} source */
@@ -98,6 +98,8 @@ export const isDatabaseUrl = (name) => Object.values(URL_VARIABLES).includes(nam
  * @property {{service: string, port?: number}} [target] where the domain leads
  * @property {string[]} [engines] of databases
  * @property {{service: string, path: string}} [volume]
+ * @property {Record<string, any>} [build] the build settings; null where there is none
+ * @property {boolean} [buildsGetSecrets] whether builds get the secret variables and the URLs of the databases
  */
 
 /** @param {FirstSettings} settings @returns {[string, any][]} the changes that store those of services, by service */
@@ -120,7 +122,7 @@ function reverse({ database, routes, patch: fields }) {
  * it has stored before, and `claim` accepts the name, although a database has taken it.
  */
 export function useFirstSettings() {
-  const saved = useRef({ stack: "", names: /** @type {string[]} */ ([]), changes: /** @type {[string, any][]} */ ([]) });
+  const saved = useRef({ stack: "", names: /** @type {string[]} */ ([]), changes: /** @type {[string, any][]} */ ([]), reset: /** @type {Record<string, any>} */ ({}) });
   /** @param {string} stack */
   const claim = (stack) => (saved.current.stack === stack && saved.current.changes.some(([, change]) => change.database) ? checkName(stack) : requireFreeName(stack));
   /** @param {string} stack @param {FirstSettings} settings */
@@ -128,7 +130,7 @@ export function useFirstSettings() {
     const { variables: given, engines = [] } = settings;
     const taken = engines.map((engine) => URL_VARIABLES[engine]).find((name) => name in given);
     if (taken) throw new Error(`Variables: the added database sets ${taken}. Remove that line, or add no database.`);
-    const before = saved.current.stack === stack ? saved.current : { names: [], changes: [] };
+    const before = saved.current.stack === stack ? saved.current : { names: [], changes: [], reset: {} };
     const variables = Object.fromEntries([...before.names.map((name) => [name, null]), ...Object.keys(given).map((name) => [name, { value: given[name], secret: looksSecret(name, given[name]) }])]);
     const changes = listChanges(settings);
     const without = (/** @type {[string, any][]} */ all, /** @type {[string, any][]} */ others) => all.filter((one) => !others.some((other) => JSON.stringify(other) === JSON.stringify(one)));
@@ -136,8 +138,15 @@ export function useFirstSettings() {
     const services = {};
     for (const [name, change] of without(before.changes, changes)) services[name] = { ...services[name], ...reverse(change) };
     for (const [name, change] of without(changes, before.changes)) services[name] = { ...services[name], ...change };
-    if (Object.keys(variables).length || Object.keys(services).length) await patch(`/stacks/${part(stack)}/settings`, { variables, services });
-    saved.current = { stack, names: Object.keys(given), changes };
+    const chosen = Object.entries(settings.build ?? {}).filter(([, value]) => value !== null);
+    const secret = [...Object.keys(given).filter((name) => looksSecret(name, given[name])), ...engines.map((engine) => URL_VARIABLES[engine])];
+    const mark = (/** @type {boolean} */ isGiven) => Object.fromEntries((settings.buildsGetSecrets ? secret : []).map((name) => [name, isGiven]));
+    const secrets = { .../** @type {any} */ (before.reset).secrets, ...mark(true) };
+    const build = { ...before.reset, ...Object.fromEntries(chosen), secrets };
+    // A cluster with older nodes refuses any build settings.
+    const hasBuild = Object.keys(build).length > 1 || Object.keys(secrets).length > 0;
+    if (Object.keys(variables).length || Object.keys(services).length || hasBuild) await patch(`/stacks/${part(stack)}/settings`, { variables, services, ...(hasBuild && { build }) });
+    saved.current = { stack, names: Object.keys(given), changes, reset: { ...Object.fromEntries(chosen.map(([name]) => [name, null])), secrets: mark(false) } };
   };
   return { claim, save };
 }

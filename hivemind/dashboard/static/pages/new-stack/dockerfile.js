@@ -11,7 +11,7 @@ export function GeneratedDockerfile({ found, open = false }) {
   return html`<details class="beside" open=${open}>
     <summary>Generated Dockerfile</summary>
     <${Editor} aria-label="Generated Dockerfile" readonly rows=${Math.min(24, found.dockerfile.split("\n").length)} value=${found.dockerfile} />
-    <p class="faint">To change the build, commit both files to the stack's folder, and edit them there.</p>
+    <p class="faint">For changes beyond the build settings, commit both files to the stack's folder, and edit them there.</p>
     <div class="actions">${save("Dockerfile", found.dockerfile)}${save("Dockerfile.dockerignore", found.dockerignore)}</div>
   </details>`;
 }

@@ -3,25 +3,28 @@
 import { part, post, put } from "../../core/api.js";
 import { html, useRef, useState } from "../../core/html.js";
 import { goAfter, to } from "../../core/router.js";
+import { describeBuild, useBuild } from "../../parts/build-settings.js";
 import { Command } from "../../parts/command.js";
-import { Field, useAttempt, useFields } from "../../parts/form.js";
+import { Check, Field, useAttempt, useFields } from "../../parts/form.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { SecretField } from "../../parts/secret-field.js";
 import { Problem, prose } from "../../parts/state.js";
-import { DomainField, NameField, ServiceField, VariablesField, isDatabaseUrl, readVariables, suggestName, useDatabases, useDomain, useFirstSettings } from "./common.js";
+import { DomainField, NameField, ServiceField, VariablesField, checkName, isDatabaseUrl, readVariables, suggestName, useDatabases, useDomain, useFirstSettings } from "./common.js";
 import { GeneratedDockerfile } from "./dockerfile.js";
 
 export const FORMATS = [["auto", "Detect"], ["dockerfile", "Dockerfile, or a generated one"], ["compose", "Compose file"], ["helm", "Helm chart"], ["kubernetes", "Kubernetes manifests"]];
 const BUILT = ["dockerfile", "static", "node", "python"];
 
 export function GitForm() {
-  const { values, field } = useFields({ url: "", secret: "", path: "", format: "auto" });
+  const { values, field, reset } = useFields({ url: "", secret: "", path: "", format: "auto" });
+  const build = useBuild({ ignore_env_file: true });
+  const [buildsGetSecrets, setBuildsGetSecrets] = useState(false);
   const [name, setName] = useState("");
   const [branch, setBranch] = useState(/** @type {{url: string, name: string} | null} */ (null));
   const [port, setPort] = useState("");
   const [target, setTarget] = useState("0");
   const [variables, setVariables] = useState("");
-  const [read, setRead] = useState(/** @type {{key: string, found: any} | null} */ (null));
+  const [read, setRead] = useState(/** @type {{key: string, found: any, hasBuildSettings: boolean} | null} */ (null));
   const { domain, setDomain, isPending } = useDomain(name.trim());
   const [dataPath, setDataPath] = useState("");
   const databases = useDatabases();
@@ -32,8 +35,11 @@ export function GitForm() {
   const url = values.url.trim();
   // Another repository has its own default branch.
   const source = { repository_url: url, repository_secret: values.secret.trim() || null, branch: branch?.url === url ? branch.name.trim() : "", path: values.path.trim(), format: values.format };
-  const found = read?.key === JSON.stringify(source) ? read.found : null;
+  const found = read?.key === JSON.stringify([source, build.change]) ? read.found : null;
   const isBuilt = BUILT.includes(found?.method);
+  // The fields stay while they are edited, although that outdates `found`.
+  const offersBuild = Boolean(read?.hasBuildSettings) && (!read?.found.method || BUILT.includes(read.found.method));
+  const isAmbiguous = Boolean(found?.application) && source.format === "auto";
   // Other formats declare their volumes in their files.
   const mainService = isBuilt && found.services.find((/** @type {string} */ one) => one !== "release");
 
@@ -43,13 +49,14 @@ export function GitForm() {
     form.current?.dispatchEvent(new CustomEvent("prepare", { detail: steps }));
     for (const step of steps) await step();
   };
-  const inspect = async () => {
+  const inspect = async (format = source.format) => {
     const stack = name.trim() || (await suggestName(url));
     setName(stack);
     await prepare();
-    const answer = await post(`/stacks/${part(stack)}/inspect`, source);
+    const { has_build_settings: hasBuildSettings } = await checkName(stack);
+    const answer = await post(`/stacks/${part(stack)}/inspect`, { ...source, format, build: hasBuildSettings ? build.change : {} });
     setBranch({ url, name: answer.branch });
-    setRead({ key: JSON.stringify({ ...source, branch: answer.branch }), found: answer });
+    setRead({ key: JSON.stringify([{ ...source, branch: answer.branch, format }, build.change]), found: answer, hasBuildSettings });
     setPort(String(answer.web_ports[0]?.port ?? ""));
     setTarget("0");
     databases.suggest(answer.missing_variables);
@@ -72,14 +79,20 @@ export function GitForm() {
       target: chosen && isBuilt ? { service: chosen.service } : chosen,
       engines: databases.engines,
       volume: mainService && dataPath.trim() ? { service: mainService, path: dataPath.trim() } : undefined,
+      build: offersBuild ? build.change : {},
+      buildsGetSecrets: offersBuild && buildsGetSecrets,
     });
     const body = hasSettings ? { stack_config: { path, format, poll_until_webhook: true } } : { poll_interval: "1m", stack_config: { path, format, variables: given } };
     return put(`/stacks/${part(stack)}/source`, { ...repository, ...body });
   };
-  const isReady = Boolean(found?.method);
+  const choose = (/** @type {string} */ format) => {
+    reset({ ...values, format });
+    return attempt(() => inspect(format));
+  };
+  const isReady = Boolean(found?.method) && !isAmbiguous;
   const submit = (/** @type {Event} */ event) => {
     event.preventDefault();
-    return isReady ? attempt(() => goAfter(deploy(), to("stacks", name.trim())), { noted: true }) : attempt(inspect);
+    return isReady ? attempt(() => goAfter(deploy(), to("stacks", name.trim())), { noted: true }) : attempt(() => inspect());
   };
   const flags = Object.entries({ "--repository": url || "URL", "--repository-secret": source.repository_secret, "--branch": source.branch, "--path": source.path, "--type": source.format !== "auto" && source.format, "--poll-interval": "1m" });
   return html`<form ref=${form} class="deploy" onSubmit=${submit}>
@@ -96,18 +109,30 @@ export function GitForm() {
         : html`<p class="faint">For a private repository, the next step takes an access token or SSH key.</p>`}
     <//>
     ${found?.problem && html`<p class="problem" role="alert">${prose(found.problem)}</p>`}
+    ${isAmbiguous &&
+    html`<${Panel} title="What should be deployed?">
+      <p>This folder has an application (${found.application}) and other files (${found.summary}) that do not build it. Such files often start only a database for development.</p>
+      <div class="actions">
+        <button type="button" class="button" disabled=${busy} onClick=${() => choose("dockerfile")}>The application</button>
+        <button type="button" class="button" disabled=${busy} onClick=${() => choose(found.method)}>${found.summary}</button>
+      </div>
+    <//>`}
     ${isReady &&
     html`<${Panel} title="Detected">
         <${Facts} rows=${[
           ["Build", found.dockerfile ? `${found.summary}; generated Dockerfile` : found.summary],
+          ...describeBuild(found.build).slice(1),
           ["Commit", html`<code>${found.commit_hash.slice(0, 10)}</code> ${found.commit_message}`],
           ["Services", found.services.join(", ")],
           ["Missing variables", found.missing_variables.join(", ")],
+          ["Ignored in .env", offersBuild && build.change.ignore_env_file ? found.env_file_variables.join(", ") : ""],
         ]} />
         ${found.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}
         ${found.dockerfile && html`<${GeneratedDockerfile} found=${found} />`}
-      <//>
-      <${Panel} title="Settings">
+      <//>`}
+    ${offersBuild && html`<details class="more-fields" open=${!read?.found.method || undefined}><summary>Build settings</summary>${build.fields(read?.found.build)}</details>`}
+    ${isReady &&
+    html`<${Panel} title="Settings">
         ${found.web_ports.length > 0 &&
         html`<div class="pair">
           <${DomainField} value=${domain} set=${setDomain} />
@@ -121,10 +146,11 @@ export function GitForm() {
           html`<${Field} label="Data directory" value=${dataPath} set=${setDataPath} more=${{ pattern: "/.+" }} hint="Such as /app/uploads. It gets a volume; other files are lost at each deploy." />`}
         </div>
         <${VariablesField} value=${variables} set=${setVariables} />
+        ${offersBuild && html`<${Check} label="Give secrets to the build" value=${buildsGetSecrets} set=${setBuildsGetSecrets} hint="The install and build steps get the secret variables and database URLs. The image does not keep them." />`}
         <p class="faint">Each push is deployed with your permissions. The cluster polls every minute until you add a webhook.</p>
       <//>`}
     <${Problem} error=${error} />
-    <div class="actions"><button type="submit" class="button primary" disabled=${busy || (isReady && isPending)}>${isReady ? "Deploy" : busy ? "Reading the repository…" : "Continue"}</button></div>
+    <div class="actions"><button type="submit" class="button primary" disabled=${busy || isAmbiguous || (isReady && isPending)}>${isReady ? "Deploy" : busy ? "Reading the repository…" : "Continue"}</button></div>
     <${Command} words=${["stack", "deploy", name.trim() || "NAME", ...flags.filter(([, value]) => value).flat()]} />
   </form>`;
 }

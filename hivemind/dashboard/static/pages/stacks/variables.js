@@ -4,6 +4,7 @@ import { patch } from "../../core/api.js";
 import { HIDDEN } from "../../core/differences.js";
 import { html, useEffect, useState } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
+import { isGenerated } from "../../parts/build-settings.js";
 import { Action } from "../../parts/dialog.js";
 import { Check, Field, useFields } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
@@ -13,6 +14,7 @@ import { looksSecret, parseVariables } from "../../parts/variables.js";
 
 const TYPING_MS = 200;
 const SECRET_HINT = "Secret values are stored encrypted, and never shown again.";
+const BUILD_HINT = "The install and build steps get it as a build secret, which the image does not keep.";
 
 /** @param {string} stack @param {string | null} service */
 const scopeFlags = (stack, service) => ["-n", stack, ...(service ? ["--service", service] : [])];
@@ -23,19 +25,20 @@ export function Variables({ stack }) {
   const [reveals, setReveals] = useState(false);
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   const rows = /** @type {any[]} */ (data.variables);
+  const isBuilt = isGenerated(stack, data);
   const services = [...new Set(rows.flatMap((row) => row.service ?? []))];
   const isInherited = (/** @type {any} */ row) =>
     Boolean(row.service) && ["files", "template"].includes(row.source) && rows.some((one) => !one.service && !one.unused && one.name === row.name && one.value === row.value);
   const list = (/** @type {string | null} */ service) =>
     html`<ul class="entries" aria-label=${service ? `variables of ${service}` : "stack variables"}>
-      ${rows.filter((row) => (row.service ?? null) === service).map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} isInherited=${isInherited(row)} />`)}
+      ${rows.filter((row) => (row.service ?? null) === service).map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} isInherited=${isInherited(row)} isBuilt=${isBuilt} />`)}
     </ul>`;
   const reveal =
     rows.some((row) => !row.secret && looksSecret(row.name, row.value)) &&
     html`<button type="button" class="button" aria-pressed=${reveals} onClick=${() => setReveals(!reveals)}>${reveals ? "Hide values" : "Show values"}</button>`;
   return html`
     <${Problem} error=${error} />
-    <${Panel} title="Stack variables" actions=${html`${reveal}<${AddVariables} stack=${stack} known=${rows} />`}>
+    <${Panel} title="Stack variables" actions=${html`${reveal}<${AddVariables} stack=${stack} known=${rows} isBuilt=${isBuilt} />`}>
       <p class="faint">They stand in for the stack's <code>.env</code> file, and every deploy keeps them. A change redeploys the running version, without a build.</p>
       ${rows.some((row) => !row.service) ? list(null) : html`<p class="nothing">No stack variables.</p>`}
     <//>
@@ -43,23 +46,33 @@ export function Variables({ stack }) {
   `;
 }
 
-/** @param {{stack: any, row: any, reveals: boolean, isInherited: boolean}} props `isInherited`: whether it has the value of the stack variable of its name */
-function Variable({ stack, row, reveals, isInherited }) {
+/** @param {{stack: any, row: any, reveals: boolean, isInherited: boolean, isBuilt: boolean}} props `isInherited`: whether it has the value of the stack variable of its name */
+function Variable({ stack, row, reveals, isInherited, isBuilt }) {
   const isHidden = row.secret || (!reveals && looksSecret(row.name, row.value));
   const whyUnused = row.service ? "the stack has no such service" : "the files do not use it; edit it to give it to a service";
   return html`<li>
     <div>
       <p><code><b>${row.name}</b>=${isHidden ? HIDDEN : row.value}</code></p>
-      <p class="faint">${[row.secret && "secret", row.expand && "expanded", row.override_database && "replaces the database's URL", isInherited ? "from the stack variable" : describeSource(row)].filter(Boolean).join(", ")}</p>
+      <p class="faint">${[row.secret && "secret", row.build && "build secret", row.expand && "expanded", row.override_database && "replaces the database's URL", isInherited ? "from the stack variable" : describeSource(row)].filter(Boolean).join(", ")}</p>
       ${row.unused && html`<p><${Status} of="unused" tone="busy" why=${whyUnused} /></p>`}
     </div>
     <div class="row-actions">
+      ${(row.build || (isBuilt && !row.service && ["setting", "secret", "database"].includes(row.source) && !row.name.startsWith("HIVEMIND_DB_"))) && html`<${BuildSecret} stack=${stack.name} row=${row} />`}
       ${(row.service || row.source !== "database") && html`<${EditVariable} stack=${stack} row=${row} />`}
       ${row.source === "setting" &&
       html`<${RemoveSetting} stack=${stack.name} what=${row.name} change=${forService(row.service, { variables: { [row.name]: null } })}
         about=${row.overrides ? "The value in the stack's files applies again." : "Services that use it restart without it."} command=${["env", "unset", row.name, ...scopeFlags(stack.name, row.service)]} />`}
     </div>
   </li>`;
+}
+
+/** Changes whether builds get a variable, whose value stays. @param {{stack: string, row: any}} props */
+function BuildSecret({ stack, row: { name, build } }) {
+  const [isGiven, setGiven] = useState(false);
+  return html`<${Action} needs=${EDIT_SETTINGS} namespace=${stack} label="Builds" confirm="Save" title=${`${name} in builds`} done=${`${name} saved`} opened=${() => setGiven(build)}
+    run=${() => patch(settingsPath(stack), { build: { secrets: { [name]: isGiven } } })} command=${["env", "set", isGiven ? "--build" : "--no-build", name, "-n", stack]}>
+    <${Check} label="Give it to builds" value=${isGiven} set=${setGiven} hint=${BUILD_HINT} />
+  <//>`;
 }
 
 /** The choice between the stack and one of its services. @param {{stack: any, value: string, set: (value: string) => void, label: string}} props */
@@ -85,9 +98,10 @@ function useParsed(text, keep) {
   return parsed;
 }
 
-/** @param {{stack: any, known: any[]}} props `known`: the present variables */
-function AddVariables({ stack, known }) {
-  const { values, field, reset } = useFields({ text: "", service: "" });
+/** @param {{stack: any, known: any[], isBuilt: boolean}} props `known`: the present variables */
+function AddVariables({ stack, known, isBuilt }) {
+  const { values, field, reset } = useFields({ text: "", service: "", build: false });
+  const offersBuild = isBuilt && !values.service;
   const [switches, setSwitches] = useState(/** @type {Map<string, boolean>} */ (new Map()));
   // References to the variables of added databases are left to the cluster.
   const keep = known.filter((row) => row.source === "database" && !row.service).map((row) => row.name);
@@ -101,7 +115,8 @@ function AddVariables({ stack, known }) {
     const entries = Object.entries(parsed);
     if (!entries.length) throw new Error("Variables: expected at least one line such as NAME=value");
     const changes = Object.fromEntries(entries.map(([name, value]) => [name, { value, secret: isSecret(name, value, expanded), expand: expanded.includes(name) || undefined }]));
-    return patch(settingsPath(stack.name), forService(values.service, { variables: changes }));
+    const build = offersBuild && values.build ? { secrets: Object.fromEntries(entries.map(([name]) => [name, true])) } : undefined;
+    return patch(settingsPath(stack.name), { ...forService(values.service, { variables: changes }), build });
   };
   const open = () => {
     reset();
@@ -122,6 +137,7 @@ function AddVariables({ stack, known }) {
       </ul>
       <p class="faint">${SECRET_HINT}</p>`}
     ${field("service", "For", { as: Scope, stack })}
+    ${offersBuild && field("build", "Give them to builds", { hint: "The install and build steps get them as build secrets, which the image does not keep." })}
   <//>`;
 }
 

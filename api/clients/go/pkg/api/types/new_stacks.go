@@ -9,6 +9,8 @@ type StackName struct {
 	Domain string `json:"domain"`
 	// HasSettings: false until all nodes have version 0.7.0.
 	HasSettings bool `json:"has_settings"`
+	// HasBuildSettings: false until all nodes have version 0.8.0.
+	HasBuildSettings bool `json:"has_build_settings"`
 }
 
 // RepositoryInspection is the repository to read. The fields mean the same as for a stack's source.
@@ -17,22 +19,26 @@ type RepositoryInspection struct {
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	HostKey          string `json:"host_key,omitempty"`
 	// Branch: by default, the repository's default branch.
-	Branch           string    `json:"branch,omitempty"`
-	Path             string    `json:"path,omitempty"`
-	Format           string    `json:"format,omitempty"`
-	Method           string    `json:"method,omitempty"`
-	Summary          string    `json:"summary,omitempty"`
-	Problem          string    `json:"problem,omitempty"`
-	Dockerfile       string    `json:"dockerfile,omitempty"`
-	Dockerignore     string    `json:"dockerignore,omitempty"`
-	Services         []string  `json:"services,omitempty"`
-	WebPorts         []WebPort `json:"web_ports,omitempty"`
-	MissingVariables []string  `json:"missing_variables,omitempty"`
-	Folders          []string  `json:"folders,omitempty"`
-	Warnings         []string  `json:"warnings,omitempty"`
-	Branches         []string  `json:"branches,omitempty"`
-	CommitHash       string    `json:"commit_hash,omitempty"`
-	CommitMessage    string    `json:"commit_message,omitempty"`
+	Branch string `json:"branch,omitempty"`
+	Path   string `json:"path,omitempty"`
+	Format string `json:"format,omitempty"`
+	// Build: changes to the stack's build settings, to see their effect.
+	Build            *BuildChange `json:"build,omitempty"`
+	Method           string       `json:"method,omitempty"`
+	Summary          string       `json:"summary,omitempty"`
+	Problem          string       `json:"problem,omitempty"`
+	Dockerfile       string       `json:"dockerfile,omitempty"`
+	Dockerignore     string       `json:"dockerignore,omitempty"`
+	Services         []string     `json:"services,omitempty"`
+	WebPorts         []WebPort    `json:"web_ports,omitempty"`
+	MissingVariables []string     `json:"missing_variables,omitempty"`
+	Folders          []string     `json:"folders,omitempty"`
+	Warnings         []string     `json:"warnings,omitempty"`
+	Application      string       `json:"application,omitempty"`
+	EnvFileVariables []string     `json:"env_file_variables,omitempty"`
+	Branches         []string     `json:"branches,omitempty"`
+	CommitHash       string       `json:"commit_hash,omitempty"`
+	CommitMessage    string       `json:"commit_message,omitempty"`
 
 	rest string // of a newer server
 }

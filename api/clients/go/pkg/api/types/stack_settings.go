@@ -9,6 +9,11 @@ type StackSettings struct {
 	Routes    []StackRoute           `json:"routes"`
 	Services  []StackServiceSettings `json:"services"`
 	Databases []StackDatabase        `json:"databases"`
+	Build     StackBuild             `json:"build"`
+	// IsGenerated: whether the stack was deployed without a compose file, so that Build applies.
+	IsGenerated bool `json:"is_generated"`
+	// IsBuildPending: whether the last deploy of the files had other build settings.
+	IsBuildPending bool `json:"is_build_pending"`
 }
 
 // StackVariable is a variable of a stack or of one of its services.
@@ -31,6 +36,8 @@ type StackVariable struct {
 	Expand bool `json:"expand"`
 	// OverrideDatabase: as it was set.
 	OverrideDatabase bool `json:"override_database"`
+	// Build: whether builds get it as a build secret.
+	Build bool `json:"build"`
 }
 
 // StackRoute is a route of a service. Source and Unused are as for a variable.
@@ -76,6 +83,28 @@ type StackDatabase struct {
 	PasswordSecret string `json:"password_secret"`
 }
 
+// StackBuild is how a project without a compose file is built. Null leaves a value to the detector.
+type StackBuild struct {
+	// BuildMethod: dockerfile is the project's own. A method also makes deploys ignore a compose file.
+	BuildMethod string `json:"build_method"`
+	// InstallCommand: shell commands. An empty one skips its step.
+	InstallCommand string `json:"install_command"`
+	// BuildCommand: shell commands. An empty one skips its step.
+	BuildCommand string `json:"build_command"`
+	// StartCommand: the shell command of the service web.
+	StartCommand string `json:"start_command"`
+	// OutputFolder: the folder to serve as a static site.
+	OutputFolder string `json:"output_folder"`
+	// SystemPackages: Debian packages for the image that runs these commands.
+	SystemPackages []string `json:"system_packages"`
+	// PublishServerCode: whether a static site includes files that look like server code.
+	PublishServerCode bool `json:"publish_server_code"`
+	// IgnoreEnvFile: whether deploys ignore the project's .env, also beside a compose file.
+	IgnoreEnvFile bool `json:"ignore_env_file"`
+	// Secrets: the variables that the install and build steps get as build secrets.
+	Secrets []string `json:"secrets"`
+}
+
 // StackSettingsChange is the body of PATCH /stacks/{stack_name}/settings. Changes to the settings of a stack. Settings
 // that it does not name stay.
 type StackSettingsChange struct {
@@ -83,6 +112,8 @@ type StackSettingsChange struct {
 	Variables map[string]any `json:"variables,omitempty"`
 	// Services: by name.
 	Services map[string]ServiceChange `json:"services,omitempty"`
+	// Build: for a project without a compose file. It takes effect with the next build.
+	Build *BuildChange `json:"build,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
 	// Timeout: as for a deploy.
@@ -152,6 +183,21 @@ type SpecEdit struct {
 	After  map[string]any `json:"after"`
 }
 
+// BuildChange is part of what PATCH /stacks/{stack_name}/settings takes. Changes to the fields of StackBuild. Omitted
+// fields stay, and null removes a setting.
+type BuildChange struct {
+	BuildMethod       string   `json:"build_method,omitempty"`
+	InstallCommand    string   `json:"install_command,omitempty"`
+	BuildCommand      string   `json:"build_command,omitempty"`
+	StartCommand      string   `json:"start_command,omitempty"`
+	OutputFolder      string   `json:"output_folder,omitempty"`
+	SystemPackages    []string `json:"system_packages,omitempty"`
+	PublishServerCode *bool    `json:"publish_server_code,omitempty"`
+	IgnoreEnvFile     *bool    `json:"ignore_env_file,omitempty"`
+	// Secrets: by name, whether builds get this stack variable or database URL as a build secret. Others stay.
+	Secrets map[string]bool `json:"secrets,omitempty"`
+}
+
 // StackVariables is the values with which a client fills in a stack's files. Secret ones are references, which nodes
 // expand.
 type StackVariables struct {
@@ -166,6 +212,10 @@ type StackVariables struct {
 	// UnsetDatabaseUrls: the usual variables for a database's URL that no setting provides. Empty after the first
 	// deploy of the files, because a running app may not need them.
 	UnsetDatabaseUrls []string `json:"unset_database_urls"`
+	// Build: the stack's build settings.
+	Build StackBuild `json:"build"`
+	// BuildSecrets: the values for build.secrets, as in Variables.
+	BuildSecrets map[string]string `json:"build_secrets"`
 }
 
 // BuildSettings is part of what GET /stacks/{stack_name}/variables returns. Each field is a separate setting, whose

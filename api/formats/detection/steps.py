@@ -1,0 +1,61 @@
+"""The Dockerfile instructions that run the install and build commands, and that install system packages.
+
+Commands from settings are written in JSON form, so that no text in them can become an instruction. Build secrets are
+mounted as files and exported only to the step's shell, so they reach no layer. BuildKit's cache ignores their values,
+so an argument with their keyed digest precedes each step that gets them.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Sequence
+
+from api.formats.detection.folder import Folder
+from api.formats.detection.recipe import Inputs
+from consensus.model.stack_build import SECRETS_ARGUMENT
+
+_SIMPLE_COMMAND = re.compile(r"[\w@=:,./+ -]*")
+SOURCES_WARNING = "the install command may need the sources, so each edit reinstalls the dependencies"
+
+
+def quote_script(script: str) -> str:
+    """Return the JSON form of an instruction that runs a shell script."""
+    # Some parsers would take `<<` for a here-document.
+    return json.dumps(["sh", "-c", script]).replace("<<", "\\u003c\\u003c")
+
+
+def run_step(command: str, inputs: Inputs, *, is_trusted: bool = True) -> list[str]:
+    """Return the instructions that run a shell command with the build secrets; none for an empty command.
+
+    `is_trusted`: whether the detector has written the command, which then needs no quoting.
+    """
+    if not command.strip():
+        return []
+    if not inputs.secrets:
+        return [f"RUN {command if is_trusted else quote_script(command)}"]
+    # `env=` would need Docker 27.3.
+    mounts = " ".join(f"--mount=type=secret,id={name},uid=1000" for name in inputs.secrets)
+    exports = " ".join(f'{name}="$(cat /run/secrets/{name})"' for name in inputs.secrets)
+    return [f"ARG {SECRETS_ARGUMENT}", f"RUN {mounts} {quote_script(f'export {exports}; {command}')}"]
+
+
+def declare_arguments(inputs: Inputs) -> list[str]:
+    """Return the instructions that give the later steps the plain variables.
+
+    They follow the installation, so that a new value reinstalls nothing.
+    """
+    return [f"ARG {name}" for name in sorted(inputs.arguments)]
+
+
+def install_system_packages(names: Sequence[str]) -> list[str]:
+    """Return the instruction that installs Debian packages. It needs root."""
+    install = f"DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends {' '.join(names)}"
+    return [f"RUN apt-get update && {install} && rm -rf /var/lib/apt/lists/*"] if names else []
+
+
+def reads_only(folder: Folder, command: str, installer: re.Pattern[str], copied: Collection[str]) -> bool:
+    """Return whether a command is a single call of `installer` that names no file besides the `copied` ones."""
+    words = filter(None, re.split(r"[ =]", command))
+    is_simple = _SIMPLE_COMMAND.fullmatch(command) and installer.match(command.strip())
+    return bool(is_simple) and not any(word not in copied and (word[0] == "/" or folder.has(word)) for word in words)
