@@ -13,7 +13,13 @@ from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
-from consensus.model.missing_database import URL_ENGINES, advise_database, list_logged_variables
+from consensus.model.database_logins import name_reference
+from consensus.model.missing_database import (
+    URL_ENGINES,
+    advise_database,
+    advise_plain_connection,
+    list_logged_variables,
+)
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import (
     DeployFailure,
@@ -206,6 +212,9 @@ def _advise(state: State, stack: str, failure: DeployFailure) -> str:
         if row is None:
             continue
         given = {*row.spec.env, *(mount.env for mount in (*row.spec.secrets, *row.spec.configs))}
+        has_added = any(mount.env and mount.env.startswith(name_reference("")) for mount in row.spec.secrets)
+        if has_added and (advice := advise_plain_connection(name, replica.last_lines)):
+            return advice
         for variable in list_logged_variables(replica.last_lines):
             # A stack with a server of its own needs only the variable.
             apps = (state.apps[key] for key in list_keys(state, "apps", stack))

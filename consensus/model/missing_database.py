@@ -1,4 +1,4 @@
-"""Recognises an app that lacks the URL of its database, and words the advice for it."""
+"""Recognises an app that lacks the URL of its database, or demands TLS from it, and words the advice."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ URL_ENGINES = {"DATABASE_URL": "postgres", "REDIS_URL": "redis"}
 """By variable, the engine that `hivemind database add` should get."""
 _PORTS = {"DATABASE_URL": 5432, "REDIS_URL": 6379}
 _REFUSAL = re.compile("refused|no such file", re.IGNORECASE)
+_NO_TLS = re.compile("server does not support SSL|SSL is not enabled on the server|rejected SSL upgrade")
+"""The errors of libpq and node-postgres, of Go's pq, and of asyncpg."""
 
 
 def list_logged_variables(lines: Sequence[str]) -> list[str]:
@@ -20,6 +22,15 @@ def list_logged_variables(lines: Sequence[str]) -> list[str]:
         return bool(re.search(rf"\b{variable}\b", line) or (_REFUSAL.search(line) and re.search(local, line)))
 
     return [variable for variable in URL_ENGINES if any(is_symptom(line, variable) for line in lines)]
+
+
+def advise_plain_connection(service: str, lines: Sequence[str]) -> str:
+    """Return advice if the log of an added database's client shows that it requires TLS; "" otherwise."""
+    advice = (
+        f"{service} requires TLS, which an added database does not offer; remove"
+        " `sslmode=require`, `ssl_require=True` or `ssl` from its options, or add `?sslmode=disable` to the URL"
+    )
+    return advice if any(map(_NO_TLS.search, lines)) else ""
 
 
 def advise_database(stack: str, variable: str) -> str:

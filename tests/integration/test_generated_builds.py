@@ -223,6 +223,6 @@ def test_settings_and_secrets_deploy_a_workspace_from_git(site, docker_host, tmp
 
 def is_cached(log: str, instruction: str) -> bool:
     """Return whether the builder has reused all steps with this text."""
-    steps = re.findall(rf"^#\d+ \[.*\] RUN .*{re.escape(instruction)}.*", log, re.MULTILINE)
+    steps = re.findall(rf"^(?:deploy: )?#\d+ \[.*\] RUN .*{re.escape(instruction)}.*", log, re.MULTILINE)
     assert steps, log
     return all(step.endswith(" CACHED") for step in steps)

@@ -57,6 +57,7 @@ ELSEWHERE = {
     "addresses": "tests/e2e/test_addresses_manual.py",
     "app-login": "tests/dashboard/test_app_login.py",
     "backup-export": "tests/integration/test_lost_server.py",
+    "build-settings": "tests/sim/cluster/test_stack_settings.py",
     "catalog": "tests/e2e/test_catalog.py",
     "cloud": "tests/integration/test_cloud.py",
     "extending": "tests/hivemind/manual/test_generated.py",

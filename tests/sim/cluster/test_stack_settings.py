@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import shlex
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,8 @@ from api.formats.compose.loader.loading import load
 from consensus.model.secret_references import expand
 from hivemind.cli.main import cli
 from hivemind.deploying.older_nodes import put_stack
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.parsing import of_blocks
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
 from tests.support.waiting import wait_until
@@ -299,6 +302,15 @@ def test_build_settings_are_saved_for_the_next_deploy_and_roll_back_with_it(shop
     assert "do not follow the stack's present build settings" in shop.deploy(3)
     change("unset", "--all")
     assert list_settings() == {}
+
+
+def test_the_manuals_build_settings_can_be_saved_before_the_first_deploy(shop):
+    shop.env("set", "--secret", "DATABASE_URL=postgresql://elsewhere")
+    (page,) = pages(["build-settings"])
+    for _, command in of_blocks(page):
+        shop.run(*shlex.split(command.replace("shop", shop.name), comments=True)[1:], stdin="a-token\n")
+    saved = shop.request("GET", f"/stacks/{shop.name}/settings")["build"]
+    assert saved == {"system_packages": ["ffmpeg"], "secrets": ["DATABASE_URL"]}
 
 
 def test_git_variables_are_settings(shop, git):
