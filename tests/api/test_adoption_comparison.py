@@ -140,7 +140,7 @@ def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
     notes = note_layer_data(translate(a={"image": "app"}, b={"image": "app"}), survey)
     for name, note in zip("ab", notes, strict=True):
         command = f"`mkdir {name}-data && docker cp -a {name}:/data {name}-data`, mount ./{name}-data/data at /data"
-        assert (note.refused, command in note.text) == (True, True), note
+        assert (note.refused, command in str(note)) == (True, True), note
 
 
 def test_stopped_new_and_scaled_services_are_listed():
