@@ -32,7 +32,6 @@ layer_data.py      warnings about the databases and uploads that containers have
 losses.py          warnings about the services and stack variables that other kinds of files take away
 added_databases.py the password, volume and image of added databases; database_specs.py: their specs and URLs
 settings_patch.py  the request that changes the settings
-build_changes.py   its part for the build settings
 field_changes.py   resolves its patches and edits into stored settings; field_checks.py: refuses invalid ones
 rollback_settings.py  what a rollback keeps of today's settings
 pipeline_variables.py  stores the variables that a client writes into a stack's pipeline

@@ -10,10 +10,10 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from api.deploy_engine.build_changes import BuildChange
 from api.deploy_engine.route_guards import inherit_guards
 from api.deploy_engine.submission import Timeout
 from api.deploy_engine.wanted import OWNER_LABELS
+from api.views.build_changes import BuildChange
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import env_problems
 from consensus.model.database_variables import MAX_NAMES, list_names

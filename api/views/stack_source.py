@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.deploy_engine.build_changes import BuildChange
+from api.views.build_changes import BuildChange
 from api.views.owner import name_owner
 from api.views.pipeline_run import message_of
 from consensus.apply.pipeline_run import runs_of

@@ -47,7 +47,7 @@ def generate(
     from api.formats.detection.generation import generate_project
 
     try:
-        env_files = [] if inputs.build.ignore_env_file else None
+        env_files: list[Path] | None = [] if inputs.build.ignore_env_file else None
         of_file = read_project_variables(folder, env_files, read, {**variables, **inputs.variables})
         passed_on = variables.keys() - inputs.variables.keys()
         own = {name: text for name, text in inputs.variables.items() if name not in git_secrets}

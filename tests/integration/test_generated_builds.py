@@ -174,6 +174,8 @@ def test_a_build_gets_secrets_only_on_request_and_logs_none(site, tmp_path, monk
     run(site, "env", "set", "-n", "cms", "--build", "TOKEN")
     log = run(site, "stack", "deploy")
     assert ("got ***" in log, "s3cret" in log, fetch(site, "cms", "/").strip()) == (True, False, "9"), log
+    added = run(site, "domain", "add", "http://cms.test", "web", "-n", "cms", "--save")
+    assert "web responds to / of cms.test with status 200" in added
 
 
 @pytest.mark.soak

@@ -106,7 +106,7 @@ def generate_project(
     secret = {name for name, text in stack_variables.items() if REFERENCE.search(text)}
     public = {name for name in variables if name.startswith(PUBLIC_PREFIXES)}
     usable = {name for name in {*stack_variables, *public} - secret if VARIABLE_NAME.fullmatch(name)}
-    processes = {} if settings.is_static else read_procfile(folder)
+    processes = {} if settings.is_static and not _find_dockerfile(folder, settings) else read_procfile(folder)
     inputs = Inputs(
         images=images,
         processes=processes | ({} if settings.start_command is None else {WEB: settings.start_command}),
@@ -204,6 +204,11 @@ def _warn_of_unused_settings(folder: Folder, recipe: Recipe, inputs: Inputs) -> 
     return warnings
 
 
+def _find_dockerfile(folder: Folder, settings: StackBuild) -> str:
+    """Return the name of the project's own Dockerfile; "" if it has none, or the settings choose another method."""
+    return folder.find(*dockerfile.NAMES) if settings.build_method in (None, "dockerfile") else ""
+
+
 def _follow_settings(folder: Folder, inputs: Inputs) -> Recipe:
     """Return the recipe for settings that name a method or an output folder. Raises DetectionError."""
     build = inputs.build
@@ -224,7 +229,7 @@ def _follow_settings(folder: Folder, inputs: Inputs) -> Recipe:
 
 def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
     build = inputs.build
-    if build.build_method in (None, "dockerfile") and (name := folder.find(*dockerfile.NAMES)):
+    if name := _find_dockerfile(folder, build):
         return dockerfile.describe_dockerfile(folder, name, inputs)
     if build.build_method is not None or build.is_static:
         return _follow_settings(folder, inputs)

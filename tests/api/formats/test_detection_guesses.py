@@ -325,6 +325,11 @@ def test_a_dockerfile_takes_the_start_command_and_the_secrets_that_it_mounts(mak
     assert re.search("ignores the settings build_command.*does not use the build secret B", str(generated.warnings))
 
 
+def test_an_ignored_output_folder_removes_no_worker(make):
+    folder = make({"Dockerfile": "FROM a\nCMD b", "Procfile": "worker: c"})
+    assert generate(folder, output_folder="dist").services == ["web", "worker"]
+
+
 def test_a_setting_publishes_server_code(make):
     for more in ({}, VITE):
         generated = generate(make({"index.html": "", "public/a.php": "", **more}), publish_server_code=True)

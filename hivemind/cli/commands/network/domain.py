@@ -68,7 +68,7 @@ add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its ro
 def add(
     session: Session, route: str, app: str, groups: tuple[str, ...], save: bool, detach: bool, timeout: float
 ) -> None:
-    """Add a domain to APP. PORT is the container port.
+    """Add a domain to APP. PORT is the container port. With --save, this reports the status of / in a stack's service.
 
     Example: hivemind domain add www.example.com=80 web -n shop --save
     """
@@ -89,6 +89,10 @@ def add(
         from hivemind.cli.commands.stacks.settings import change_settings
 
         change_settings(session, stack, {"services": {spec["name"]: {"routes": [new]}}}, detach=detach, timeout=timeout)
+        if not detach:
+            from hivemind.cli.commands.network.home_page import report_home_page
+
+            report_home_page(session, stack, spec["name"], new)
         return
     place = new["domain"], new.get("path", "/")
     spec["routes"] = [*(each for each in before if (each["domain"], each.get("path", "/")) != place), new]

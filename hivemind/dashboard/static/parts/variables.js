@@ -9,7 +9,7 @@ const PUBLIC = /^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_
 /** Whether a variable is hidden, and by default stored as a secret. @param {string} name @param {string | null} value */
 export const looksSecret = (name, value) => !PUBLIC.test(name) && isCredential({ field: `env.${name}`, after: value });
 
-/** @param {string} text @returns {Promise<{variables: Record<string, string>, warnings: string[]}>} */
+/** @param {string} text @returns {Promise<{variables: Record<string, string>, warnings: string[], expand?: string[]}>} */
 export const parseVariables = (text, /** @type {string[]} */ keep = []) => post("/variables/parse", keep.length ? { text, keep } : { text });
 
 /** @type {Record<string, string>} */

@@ -1,0 +1,69 @@
+"""Requests the home page of a new domain from its service, because an open port does not mean that the site works.
+
+The request goes through the API, as with ``port-forward``, so it needs neither a DNS record nor a certificate.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import trio
+
+from consensus.model.http_route import ascii_domain
+from hivemind.cli.connection.session import Session
+from hivemind.client.errors import ClientError
+from hivemind.client.exec import Ended, open_port
+from hivemind.exception_groups import first_error
+from hivemind.interruptible import run_interruptible
+from hivemind.terminal.remarks import print_remark, warn
+
+_TIMEOUT_S = 5.0
+_STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([0-9]{3})")
+_STATUS_BYTES = len("HTTP/1.1 200")
+
+
+def report_home_page(session: Session, stack: str, service: str, route: Mapping[str, Any]) -> None:
+    """Print the status of ``/`` for a route that the service has got, as a warning if it is an error."""
+    if route.get("redirect") or route.get("path", "/") != "/" or route["domain"].startswith("*"):
+        return
+    own, place = session.in_namespace(stack), f"/ of {route['domain']}"
+    try:
+        ports = own.run(lambda client: client.app_spec(service)).get("ports") or ()
+        port = _find_port(route.get("port"), [each for each in ports if each.get("protocol", "tcp") == "tcp"])
+        status = None if port is None else run_interruptible(_request_status, own, service, port, route)
+    except (ClientError, BaseExceptionGroup) as error:
+        if not isinstance(problem := first_error(error), ClientError):
+            raise
+        # The domain is saved, and the user may lack the permission to connect.
+        print_remark(f"note: {place} was not requested: {problem}")
+        return
+    if status is None:
+        print_remark(f"note: {service} sent no HTTP/1 response for {place} within {_TIMEOUT_S:g} s")
+    elif status < 400:
+        print_remark(f"{service} responds to {place} with status {status}.")
+    else:
+        hint = "; it may not allow this host name, as with Django's ALLOWED_HOSTS" * (status in (400, 403, 421))
+        warn(f"{service} responds to {place} with status {status}{hint}; see `hivemind logs {service} -n {stack}`")
+
+
+def _find_port(wanted: int | str | None, ports: list[Mapping[str, Any]]) -> int | None:
+    """Return the number of a route's port, which may be a name, or omitted for the only one."""
+    if isinstance(wanted, int):
+        return wanted
+    return next((each["container_port"] for each in ports if wanted in (None, each.get("name"))), None)
+
+
+async def _request_status(session: Session, service: str, port: int, route: Mapping[str, Any]) -> int | None:
+    """Return None without a valid response in time. Raises ClientError, also in a group."""
+    scheme, link, head = "http" if route.get("tls") == "off" else "https", session.link, b""
+    lines = ("GET / HTTP/1.1", f"Host: {ascii_domain(route['domain'])}", f"X-Forwarded-Proto: {scheme}")
+    with trio.move_on_after(_TIMEOUT_S):
+        opened = open_port(link.servers, session.credentials, service, port, namespace=session.namespace, ca=link.ca)
+        async with opened as remote:
+            await remote.send("\r\n".join((*lines, "User-Agent: hivemind", "Connection: close", "", "")).encode())
+            while len(head) < _STATUS_BYTES and not isinstance(message := await remote.receive(), Ended):
+                head += message.data
+    found = _STATUS_LINE.match(head)
+    return None if found is None else int(found[1])
