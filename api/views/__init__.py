@@ -21,6 +21,7 @@ preview.py         previews of pull requests
 service.py         services
 stack.py           stacks; stack_source.py: the repositories that they follow; stack_deploy.py: their deploys
 tenant.py          tenants and their usage
+build_changes.py   the request that changes the build settings of a stack
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
 volume.py          volumes; replication.py: their copies on other nodes
