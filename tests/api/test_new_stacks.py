@@ -167,7 +167,11 @@ def test_an_inspection_shows_its_guesses_and_the_other_candidate(tmp_path):
     found = describe(tmp_path / "both", {**app, "compose.yaml": "services: {db: {image: postgres}}"})
     assert (found.method, found.application) == ("compose", "package.json: Node 24 with npm")
     found = describe(tmp_path / "app", app, ignore_env_file=True, build_command="make")
-    assert (found.build.build_method, found.build.build_command, found.build.start_command) == (
+    assert (
+        found.effective_build.build_method,
+        found.effective_build.build_command,
+        found.effective_build.start_command,
+    ) == (
         "node",
         "make",
         "node a.js",

@@ -24,7 +24,7 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
         missing_variables: those without a value that the files use or ``.env.example`` lists, and the database URLs
             that the code reads.
         folders: subfolders that look like projects.
-        build: the method, commands and output folder of a project without a compose file, as detected or set.
+        effective_build: the method, commands and output folder of a generated build, as detected or set.
         application: the summary of an application that the format leaves out, and that `dockerfile` would deploy.
         env_file_variables: the names in the ``.env`` of a project without a compose file.
     """
@@ -39,7 +39,7 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
     missing_variables: list[str] = []
     folders: list[str] = []
     warnings: list[str] = []
-    build: StackBuild = StackBuild()
+    effective_build: StackBuild = StackBuild()
     application: str = ""
     env_file_variables: list[str] = []
 

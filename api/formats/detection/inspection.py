@@ -68,7 +68,7 @@ def _describe(folder: Folder, kind: str, request: InspectionRequest) -> ProjectD
             [*_read_example(folder), *find_database_variables(folder), *in_file], {*of_file, *variables, "PORT"}
         ),
         warnings=[*generated.warnings, *describe_env_file(of_file.keys() - variables.keys(), request.stack)],
-        build=recipe.describe_build(),
+        effective_build=recipe.describe_build(),
         env_file_variables=_list_missing(in_file, ()),
     )
 

@@ -37,7 +37,7 @@ class RepositoryInspection(Struct, frozen=True, kw_only=True):
     missing_variables: list[str] = field(default_factory=list)
     folders: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    build: StackBuild | None = None
+    effective_build: StackBuild | None = None
     application: str = ""
     env_file_variables: list[str] = field(default_factory=list)
     branch: str

@@ -113,7 +113,7 @@ def set_variables(
     flags |= {} if override_database is None else {"override_database": override_database}
     if build is not None and options["service"] is not None:
         raise click.UsageError("--build is for stack variables, because all services share one build: omit --service")
-    values, marks = {}, {}
+    values, marks = {}, dict[str, bool]()
     for number, text in enumerate(assignments, 1):
         name, has_value, value = text.partition("=")
         marks |= {} if build is None else {name: build}

@@ -127,7 +127,8 @@ def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
 def _list_settings(session: Session, settings: Mapping[str, Any], service: str) -> Iterator[dict[str, Any]]:
     """Yield a service's saved fields, under the names that `unset` takes."""
     build = settings.get("build", {}) if service == BUILT_SERVICE else {}
-    own = next((each for each in settings["services"] if each["name"] == service), {"resources": {}, "replicas": None})
+    empty: dict[str, Any] = {"resources": {}, "replicas": None}
+    own = next((each for each in settings["services"] if each["name"] == service), empty)
 
     def is_saved(row: Mapping[str, Any]) -> bool:
         return bool(row["service"] == service and row["source"] == "setting")

@@ -18,6 +18,6 @@ func (c *Client) CheckStackName(ctx context.Context, name string) (*types.StackN
 func (c *Client) InspectRepository(
 	ctx context.Context, name string, newStack *types.RepositoryInspection,
 ) (*types.RepositoryInspection, error) {
-	body := without(newStack, "application", "branches", "commit_hash", "commit_message", "dockerfile", "dockerignore", "env_file_variables", "folders", "method", "missing_variables", "problem", "services", "summary", "warnings", "web_ports")
+	body := without(newStack, "application", "branches", "commit_hash", "commit_message", "dockerfile", "dockerignore", "effective_build", "env_file_variables", "folders", "method", "missing_variables", "problem", "services", "summary", "warnings", "web_ports")
 	return one[types.RepositoryInspection](ctx, c, post, "/stacks/"+part(name)+"/inspect", body)
 }

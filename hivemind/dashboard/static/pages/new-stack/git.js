@@ -121,7 +121,7 @@ export function GitForm() {
     html`<${Panel} title="Detected">
         <${Facts} rows=${[
           ["Build", found.dockerfile ? `${found.summary}; generated Dockerfile` : found.summary],
-          ...describeBuild(found.build).slice(1),
+          ...describeBuild(found.effective_build).slice(1),
           ["Commit", html`<code>${found.commit_hash.slice(0, 10)}</code> ${found.commit_message}`],
           ["Services", found.services.join(", ")],
           ["Missing variables", found.missing_variables.join(", ")],
@@ -130,7 +130,7 @@ export function GitForm() {
         ${found.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}
         ${found.dockerfile && html`<${GeneratedDockerfile} found=${found} />`}
       <//>`}
-    ${offersBuild && html`<details class="more-fields" open=${!read?.found.method || undefined}><summary>Build settings</summary>${build.fields(read?.found.build)}</details>`}
+    ${offersBuild && html`<details class="more-fields" open=${!read?.found.method || undefined}><summary>Build settings</summary>${build.fields(read?.found.effective_build)}</details>`}
     ${isReady &&
     html`<${Panel} title="Settings">
         ${found.web_ports.length > 0 &&

@@ -102,7 +102,7 @@ function BuildMethod({ pipeline: { name, repository_url, repository_secret, bran
   const read = () => attempt(async () => setFound(await post(`/stacks/${part(name)}/inspect`, body)));
   if (!found) return html`<button type="button" class="turn" disabled=${busy} onClick=${read}>Show the build method and Dockerfile</button><${Problem} error=${error} />`;
   return html`<p class=${found.problem ? "problem" : null}>${prose(found.problem || `Commit ${shortHash(found.commit_hash)} is detected as: ${found.summary}.`)}</p>
-    ${found.build.build_method && html`<${Facts} rows=${describeBuild(found.build)} />`}
+    ${found.effective_build.build_method && html`<${Facts} rows=${describeBuild(found.effective_build)} />`}
     ${found.dockerfile && html`<${GeneratedDockerfile} found=${found} open />`}`;
 }
 

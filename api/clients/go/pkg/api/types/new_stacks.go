@@ -34,6 +34,7 @@ type RepositoryInspection struct {
 	MissingVariables []string     `json:"missing_variables,omitempty"`
 	Folders          []string     `json:"folders,omitempty"`
 	Warnings         []string     `json:"warnings,omitempty"`
+	EffectiveBuild   *StackBuild  `json:"effective_build,omitempty"`
 	Application      string       `json:"application,omitempty"`
 	EnvFileVariables []string     `json:"env_file_variables,omitempty"`
 	Branches         []string     `json:"branches,omitempty"`
