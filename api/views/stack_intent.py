@@ -31,14 +31,15 @@ class StackUnapplied(Struct, frozen=True, kw_only=True):
         kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
             `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
             whose update has failed. `setting` is another saved setting that no deploy has applied. `service` is a
-            worker or cron job that does not run, because the service that it extends is gone.
+            worker or cron job that does not run, because the service that it extends is gone. `volume` is one that a
+            setting mounts in a service that is gone, as after a rename.
         service: empty if it concerns the whole stack.
-        name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
-            variables need the permission to read them.
+        name: the commit's hash, the domain, the variable, the volume, or the fields of the update; empty if it is
+            unknown. Names of variables need the permission to read them.
         message: the cause, and the command that fixes it.
     """
 
-    kind: Literal["commit", "domain", "variable", "update", "setting", "service"]
+    kind: Literal["commit", "domain", "variable", "update", "setting", "service", "volume"]
     service: str = ""
     name: str = ""
     message: str
@@ -67,8 +68,9 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
     rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_read_at_s(state, pipeline))
     remedy = f"{name_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
-        if each.kind == "service":
-            found.append(_convert(each, each.name, _explain_lost_parent(stack, each)))
+        if each.kind in ("service", "volume"):
+            explain = _explain_lost_parent if each.kind == "service" else _explain_lost_mount
+            found.append(_convert(each, each.name, explain(stack, each)))
             continue
         name = each.name if shows_variables else _hide_variables(each)
         app = find_row(state, "apps", stack, each.service) if each.service else None
@@ -153,6 +155,13 @@ def _explain_lost_parent(stack: str, setting: Unapplied) -> str:
     return (
         f"{setting.service} does not run, because it extends {setting.name}, which is gone; use `hivemind set"
         f" {setting.service} -n {stack} --extends SERVICE`, or `hivemind unset {setting.service} -n {stack} --all`"
+    )
+
+
+def _explain_lost_mount(stack: str, setting: Unapplied) -> str:
+    return (
+        f"no service mounts volume {setting.name}, because {setting.service} is gone; use `hivemind set SERVICE -n"
+        f" {stack} -v {setting.name}:PATH`, or `hivemind unset {setting.service} -n {stack} --all`"
     )
 
 

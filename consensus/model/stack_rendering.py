@@ -57,12 +57,12 @@ class Unapplied(Struct, frozen=True, kw_only=True, omit_defaults=True, order=Tru
         kind: `domain` is a saved domain that nothing serves, because its service is gone. `variable` is a stack
             variable that takes effect only with the next deploy of the files. `update` is a service whose rollout has
             failed. `setting` was kept when its deploy was replaced by a rollback. `service` is a worker or cron job
-            whose parent is gone.
+            whose parent is gone. `volume` is a saved mount that nothing has, because its service is gone.
         service: empty for a setting of the whole stack.
-        name: the domain, the variable, the setting or the parent; for an update, its changed fields.
+        name: the domain, the variable, the setting, the parent or the volume; for an update, its changed fields.
     """
 
-    kind: Literal["domain", "variable", "update", "setting", "service"]
+    kind: Literal["domain", "variable", "update", "setting", "service", "volume"]
     service: str = ""
     name: str = ""
 

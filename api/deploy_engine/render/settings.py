@@ -151,11 +151,18 @@ class ServiceSpecs:
             self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
 
     def list_orphans(self) -> Iterator[Unapplied]:
-        """Yield the extensions whose parents are gone. Before the first deploy of the files, these are yet to come."""
-        if self.specs.keys() - self._settings.added_services:
-            for name, each in self._settings.services.items():
-                if each.extends and name not in self.specs:
-                    yield Unapplied(kind="service", service=name, name=each.extends)
+        """Yield the extensions and volumes whose services are gone. Before the first deploy, these are yet to come."""
+        if not self.specs.keys() - self._settings.added_services:
+            return
+        mounted = {mount.name for spec in self.specs.values() for mount in spec.all_volumes}
+        for name, each in self._settings.services.items():
+            if name in self.specs:
+                continue
+            if each.extends:
+                yield Unapplied(kind="service", service=name, name=each.extends)
+            elif not each.is_added:
+                volumes = {field.value["name"] for field in each.patch if field.path[0] == "volumes" and field.value}
+                yield from (Unapplied(kind="volume", service=name, name=it) for it in sorted(volumes - mounted))
 
     def add_routes(self) -> None:
         """Add the saved routes. They inherit the guards of the routes whose requests they take over."""

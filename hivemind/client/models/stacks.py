@@ -264,10 +264,11 @@ class StackUnapplied(Struct, frozen=True, kw_only=True):
         kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
             `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
             whose update has failed. `setting` is another saved setting that no deploy has applied. `service` is a
-            worker or cron job that does not run, because the service that it extends is gone.
+            worker or cron job that does not run, because the service that it extends is gone. `volume` is one that a
+            setting mounts in a service that is gone, as after a rename.
         service: empty if it concerns the whole stack.
-        name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
-            variables need the permission to read them.
+        name: the commit's hash, the domain, the variable, the volume, or the fields of the update; empty if it is
+            unknown. Names of variables need the permission to read them.
         message: the cause, and the command that fixes it.
     """
 

@@ -159,9 +159,15 @@ def test_the_released_commands_keep_their_meaning_and_name_the_new_ones(shop):
 def test_a_worker_waits_for_its_parent_and_the_status_says_so(shop):
     shop.deploy(1)
     add_workers(shop)
+    set_fields(shop, "web", "-v", "uploads:/uploads")
     assert "no service web, which it extends" in shop.deploy(2, name="site")
     unapplied = shop.request("GET", f"/stacks/{shop.name}")["unapplied"]
-    assert [(each["kind"], each["service"]) for each in unapplied] == [("service", "report"), ("service", "worker")]
+    assert [(each["kind"], each["service"]) for each in unapplied] == [
+        ("service", "report"),
+        ("service", "worker"),
+        ("volume", "web"),
+    ]
+    set_fields(shop, "site", "-v", "uploads:/uploads")
     set_fields(shop, "worker", "--extends", "site")
     shop.run("unset", "report", "-n", shop.name, "--all")
     assert shop.read("VERSION", service="worker") == ["2"]

@@ -118,7 +118,10 @@ def _undo(
 def _print_plan(plan: dict[str, Any]) -> None:
     print_remark(plan["undoes"])
     if skips := ", ".join(map(str, plan["skips"])):
-        print_remark(f"Newer deploys ({skips}) have changed only what a rollback keeps.")
+        print_remark(
+            f"Newer deploys ({skips}) have changed only what a rollback keeps. To undo those, use `database add` or"
+            " `database rm`, `unset` for volumes, and `domain rm`."
+        )
     for heading, lines in (("Changes", plan["changes"]), ("Keeps", plan["keeps"])):
         for line in (f"{heading}:", *(f"  {each}" for each in lines)) if lines else ():
             print_remark(line)

@@ -83,7 +83,9 @@ def find_unreported_change(before: Snapshot, after: Snapshot, *, is_cluster: boo
 def find_stale_report(after: Snapshot) -> Complaint | None:
     """A successful deploy of the files leaves no difference but the settings of services that are gone."""
     unapplied = [
-        each for each in after.stack.get("unapplied", ()) if each["kind"] not in ("domain", "commit", "service")
+        each
+        for each in after.stack.get("unapplied", ())
+        if each["kind"] not in ("domain", "commit", "service", "volume")
     ]
     if stale := [*after.stack.get("manual_changes", ()), *unapplied]:
         return "status-is-true", f"the files were deployed, but the status still reports {stale}"

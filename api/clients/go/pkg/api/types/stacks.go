@@ -237,12 +237,13 @@ type StackUnapplied struct {
 	// Kind: commit is the newest one, which is not deployed. domain is a saved domain that nothing serves. variable is
 	// a stack variable that takes effect with the next deploy of the files. update is a service whose update has
 	// failed. setting is another saved setting that no deploy has applied. Service is a worker or cron job that does
-	// not run, because the service that it extends is gone.
+	// not run, because the service that it extends is gone. volume is one that a setting mounts in a service that is
+	// gone, as after a rename.
 	Kind string `json:"kind"`
 	// Service: empty if it concerns the whole stack.
 	Service string `json:"service"`
-	// Name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
-	// variables need the permission to read them.
+	// Name: the commit's hash, the domain, the variable, the volume, or the fields of the update; empty if it is
+	// unknown. Names of variables need the permission to read them.
 	Name string `json:"name"`
 	// Message: the cause, and the command that fixes it.
 	Message string `json:"message"`
