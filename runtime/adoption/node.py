@@ -32,6 +32,7 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.adoption.containers import restore_project, stop_project
 from runtime.adoption.copies import ProjectCopy, require_room
+from runtime.adoption.journals import advise_database_move, find_unmounted_journal
 from runtime.adoption.survey import ProjectContainer, list_containers
 from runtime.engine.base import Engine, PullPolicy
 from runtime.engine.errors import EngineError, EngineUnavailable
@@ -225,6 +226,13 @@ class NodeAdoptions:
             await trio.to_thread.run_sync(copy.record_base)
         if running := [each.name for each in await self._list_planned(row, adoption) if each.is_running]:
             raise _Failed(f"container {running[0]} was started again while its data was copied")
+        for container in await self._list_project(row, adoption):
+            if path := await find_unmounted_journal(self._engine, container):
+                advice = advise_database_move(container.name, path.rpartition("-")[0])
+                raise _Failed(
+                    f"{container.name} did not close its SQLite database, so it needs {path}, which is outside its"
+                    f" mounts. Do not remove the container yet. {advice}"
+                )
 
     async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
         """Return the project's containers as they are now. Other ones than those of the plan may have other data."""

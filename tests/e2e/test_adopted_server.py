@@ -191,3 +191,15 @@ def test_a_folder_is_followed_through_links_and_not_after_a_move(server):
     for site, place in (("8097", "/linked"), ("8098", "/plain")):
         posts = (server.locate(server.find_replica("paths/reader"), place) / "posts").read_text().split()
         assert set(server.acknowledged[site]) <= set(posts)
+
+
+def test_a_database_whose_journal_is_in_the_container_stays_with_the_project(server):
+    (folder := server.folder / "journal").mkdir()
+    (folder / "app.db").write_bytes(b"SQLite format 3\0")
+    server.up("journal", {"web": make_service(STORE, volumes=["./app.db:/app/app.db", "/data"], ports=["8099:80"])})
+    server.host.docker("exec", "journal-web-1", "sh", "-c", "echo commits >/app/app.db-wal")
+    assert "so it needs /app/app.db-wal" in server.stack("journal", "deploy", "--adopt", status=1)
+    server.check("8099")
+    server.host.docker("exec", "journal-web-1", "sh", "-c", ": >/app/app.db-wal")
+    server.stack("journal", "deploy", "--adopt")
+    server.check("8099")

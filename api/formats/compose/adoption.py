@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import posixpath
 import re
-import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
@@ -47,6 +46,7 @@ from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.adoption.inspection import get_field
+from runtime.adoption.journals import advise_database_move, format_copy
 from runtime.adoption.survey import ProjectContainer, ProjectSurvey
 
 
@@ -283,17 +283,21 @@ def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
         for data in survey.layer_data.get(each.engine_id, ()):
             if any(is_within(data.path, normal(mount.mount_path)) for mount in new.container.scratch):
                 continue
-            path, noun = data.folder or data.path, "a database" if data.kind == "database" else "uploads"
-            # `docker cp` merges into what exists, so each copy gets a new folder, and `mkdir` fails for a used one.
-            folder = f"{each.name}{path.replace('/', '-')}"
-            copy = f"mkdir {shlex.quote(folder)} && {shlex.join(['docker', 'cp', '-a', f'{each.name}:{path}', folder])}"
-            source = f"./{folder}/{posixpath.basename(path)}"
-            discard = f". If it is not needed, add {path} to the service's `tmpfs`" if data.folder else ""
-            text = (
-                f"{each.name} has {noun} at {data.path}, outside any mount, which would be lost. Stop the container,"
-                f" run `{copy}`, mount {source} at {path} in the file, and run `docker compose up -d`{discard}"
+            noun = "a database" if data.kind == "database" else "uploads"
+            advice = (
+                _advise_folder(each.name, data.folder) if data.folder else advise_database_move(each.name, data.path)
             )
+            text = f"{each.name} has {noun} at {data.path}, outside any mount, which would be lost. {advice}"
             yield Note(place, text, refused=True)
+
+
+def _advise_folder(container: str, path: str) -> str:
+    folder = f"{container}{path.replace('/', '-')}"
+    return (
+        f"Stop the container, run `{format_copy(container, path, folder)}`, mount"
+        f" ./{folder}/{posixpath.basename(path)} at {path} in the file, and run `docker compose up -d`. If it is not"
+        f" needed, add {path} to the service's `tmpfs`"
+    )
 
 
 def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:

@@ -1,0 +1,59 @@
+"""Finds the SQLite journals that a stopped container has beside a database that is mounted as a single file.
+
+They are in the container's own layer, which is not copied. SQLite removes them at a clean shutdown; otherwise the
+database lacks their commits, or needs them to undo an incomplete one.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+import tarfile
+
+import trio
+
+from consensus.model.data_paths import is_within
+from runtime.adoption.survey import ProjectContainer
+from runtime.engine.base import Engine
+from runtime.engine.errors import NoSuchFile
+
+_SUFFIXES = ("-wal", "-journal")
+
+
+async def find_unmounted_journal(engine: Engine, container: ProjectContainer) -> str:
+    """Return the path of a journal that is not empty; "" if there is none. Raises EngineError."""
+    for mount in container.mounts:
+        if mount.kind != "bind" or mount.read_only or not await trio.Path(mount.source).is_file():
+            continue
+        for path in (mount.target + suffix for suffix in _SUFFIXES):
+            is_mounted = any(is_within(path, each.target) for each in container.mounts)
+            if not is_mounted and await _has_content(engine, container.engine_id, path):
+                return path
+    return ""
+
+
+def advise_database_move(container: str, path: str) -> str:
+    """Return how to move a database file with its journals into a mounted folder."""
+    name, folder = posixpath.basename(path), f"{container}{path.replace('/', '-')}"
+    return (
+        f"Stop the container, run `{format_copy(container, path, folder)}`, and copy {name}-wal and {name}-journal into"
+        f" that folder too, if they exist. Give the folder to the app's user, mount ./{folder} at /db-data in the file,"
+        f" make the app open /db-data/{name}, and run `docker compose up -d`"
+    )
+
+
+def format_copy(container: str, path: str, folder: str) -> str:
+    """Return a command that copies into a new folder. `docker cp` alone would overwrite an existing one's files."""
+    return f"mkdir {shlex.quote(folder)} && {shlex.join(['docker', 'cp', '-a', f'{container}:{path}', folder])}"
+
+
+async def _has_content(engine: Engine, engine_id: str, path: str) -> bool:
+    header = b""
+    try:
+        async with engine.read_files(engine_id, path) as chunks:
+            async for chunk in chunks:
+                if len(header := header + chunk) >= tarfile.BLOCKSIZE:
+                    break
+    except NoSuchFile:
+        return False
+    return tarfile.TarInfo.frombuf(header[: tarfile.BLOCKSIZE], "utf-8", "replace").size > 0
