@@ -111,7 +111,9 @@ def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount
 
 
 def _find_volume(state: State, task: Task, mount: VolumeMount) -> Volume | None:
-    return find_row(state, "volumes", state.specs[task.app, task.revision].namespace, short(mount.name))
+    stack = state.specs[task.app, task.revision].namespace
+    volume: Volume | None = find_row(state, "volumes", stack, short(mount.name))
+    return volume
 
 
 def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:

@@ -169,7 +169,7 @@ def _put(
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     body |= {"adopt": True} if adopt else {}
-    body |= {} if project.adoption is None else {"adoption": project.adoption}
+    body |= {} if project.adoption is None else {"adopt_options": project.adoption}
     body |= {"variables": project.stack_variables} if project.stack_variables else {}
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, report))
     for warning in answer["warnings"]:

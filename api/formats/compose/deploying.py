@@ -87,7 +87,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             request with `last`, which you send when the apps are healthy. Prefer `atomic`.
         adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
             `atomic` and node access.
-        adoption: the details of `adopt`.
+        adopt_options: the details of `adopt`.
     """
 
     compose: dict[str, Any]
@@ -102,7 +102,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     timeout: Timeout | None = None
     restart: list[str] = []
     adopt: bool = False
-    adoption: AdoptionRequest | None = None
+    adopt_options: AdoptionRequest | None = None
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
@@ -192,7 +192,7 @@ async def _deploy_once(
     # A comparison with a refused file would report the consequences of the refusals, and advise wrongly.
     if body.adopt and not objects.refusals:
         services = list(body.compose.get("services", ()))
-        objects, adoption = await plan_adoption(call, name, objects, body.adoption, services, prune=prune)
+        objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
         submission = replace(submission, adoption=adoption)
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
     storage = await plan_storage(call, name, source, external=_list_external(objects))

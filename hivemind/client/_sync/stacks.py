@@ -40,7 +40,7 @@ class SyncStackMethods(SyncOperations):
         timeout: float | None = None,
         restart: Sequence[str] | None = None,
         adopt: bool | None = None,
-        adoption: Mapping[str, Any] | None = None,
+        adopt_options: Mapping[str, Any] | None = None,
     ) -> models.Stack:
         """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
@@ -62,7 +62,7 @@ class SyncStackMethods(SyncOperations):
                 "timeout": timeout,
                 "restart": restart,
                 "adopt": adopt,
-                "adoption": adoption,
+                "adopt_options": adopt_options,
             }
         )
         return typed(self.put(f"/stacks/{path_part(name)}", body), models.Stack)

@@ -9,11 +9,12 @@ import pytest
 from tests.support.released import LAST_RELEASE, ROOT, unpack_release
 
 MODELS, GO_TYPES = "hivemind/client/models", "api/clients/go/pkg/api/types"
+GO_METHODS = "api/clients/go/pkg/client"
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack_release(tmp_path_factory.mktemp("release"), LAST_RELEASE, MODELS, GO_TYPES)
+    return unpack_release(tmp_path_factory.mktemp("release"), LAST_RELEASE, MODELS, GO_TYPES, GO_METHODS)
 
 
 def map_required_fields(root: Path) -> dict[str, set[str]]:
@@ -53,3 +54,21 @@ def test_go_types_stay_comparable(release: Path):
     before = list_comparable(release)
     assert len(before) > 50
     assert before - list_comparable(ROOT) == set()
+
+
+def list_go_declarations(root: Path) -> set[str]:
+    """Return the signatures of the exported functions, and the exported fields of the types."""
+    methods, types = (
+        "".join(path.read_text() for path in (root / each).glob("*.go")) for each in (GO_METHODS, GO_TYPES)
+    )
+    structs = re.findall(r"^type (\w+) struct \{\n(.*?)^\}", types, re.MULTILINE | re.DOTALL)
+    fields = ((name, re.findall(r"^\t([A-Z]\w*) +(\S+)", body, re.MULTILINE)) for name, body in structs)
+    functions = re.findall(r"^func (?:\(.*?\) )?[A-Z].*(?= \{$)", methods, re.MULTILINE)
+    return {*functions, *(f"{name}.{field} {kind}" for name, found in fields for field, kind in found)}
+
+
+def test_go_methods_and_fields_keep_their_types(release: Path):
+    """Go has no optional arguments. Add a changed method to scripts/clients/published_methods.txt."""
+    before = list_go_declarations(release)
+    assert len(before) > 1000
+    assert before - list_go_declarations(ROOT) == set()

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pytest
 
 from api.formats.compose.loader.loading import load
+from tests.hivemind.manual.followed import NOT_TYPED, pages
+from tests.hivemind.manual.parsing import of_blocks
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
 from tests.sim.cluster.test_added_databases import read_server_password
@@ -110,3 +113,16 @@ def test_bad_values_name_their_field_and_change_nothing(shop):
     said = shop.run("stack", "deploy", shop.name, "-f", shop.file, fails=True)
     assert "cannot contain the password of database redis" in said
     assert shop.request("GET", path) == before
+
+
+def test_the_manuals_variables_expand(shop):
+    shop.deploy(1, env_file=[{"path": ".env", "required": False}])
+    # A simulated PostgreSQL would add nothing to this test.
+    shop.database("add", "redis")
+    shop.database("add", "redis", "--name", "postgres", "--variable", "DATABASE_URL")
+    (page,) = pages(["stack-deploys"])
+    for _, command in of_blocks(page):
+        if not command.startswith(tuple(NOT_TYPED)):
+            shop.run(*shlex.split(command.replace("shop", shop.name))[1:])
+    broker, url = shop.read("BROKER", "DATABASE_URL")
+    assert (broker, url.endswith("@postgres:6379?sslmode=disable")) == (f"{make_url(shop)}/1", True)

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pytest
 
 from api.formats.compose.loader.loading import load
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.parsing import commands_in_text, of_blocks
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
 from tests.sim.cluster.test_added_databases import shop as shop
@@ -353,3 +356,12 @@ def test_a_rollback_returns_to_the_restored_version_and_leaves_restores_to_their
     shop.deploy(3)
     shop.run("rollback", shop.name)
     assert shop.app()["env"]["VERSION"] == "1"
+
+
+def test_the_manuals_settings_can_be_saved_before_the_first_deploy(shop):
+    (page,) = pages(["service-settings"])
+    for command in (*(command for _, command in of_blocks(page)), *commands_in_text(page)):
+        words = shlex.split(command.replace("shop", shop.name))[1:]
+        shop.run(*words, fails=words[0] == "rollback")
+    assert list_fields(shop, "cleanup").keys() >= {"extends", "schedule", "args", "time_zone"}
+    assert list_fields(shop, "web").keys() == {"health_check", "volumes./app/uploads", "routes.www.example.com"}

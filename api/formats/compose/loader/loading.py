@@ -80,7 +80,7 @@ class Project(Struct, frozen=True, kw_only=True):
         build_secrets: by name, a function that reads the value; None for an unset variable. It raises ComposeError.
         build_advice: what the error of a failed build adds; "" for nothing.
         stack_variables: those of the stack's settings that it was read with.
-        adoption: the field of that name for its deploy; None unless that adopts a compose project.
+        adoption: the `adopt_options` of its deploy; None unless that adopts a compose project.
         shared_paths: in an adoption, the mounted paths that other containers use, too.
     """
 

@@ -9,10 +9,9 @@ import (
 )
 
 // ParseVariables parses the text of a .env file. Nothing is stored.
-func (c *Client) ParseVariables(ctx context.Context, text string, keep []string) (*types.ParsedVariables, error) {
+func (c *Client) ParseVariables(ctx context.Context, text string) (*types.ParsedVariables, error) {
 	body := struct {
-		Text string   `json:"text"`
-		Keep []string `json:"keep,omitempty"`
-	}{text, keep}
+		Text string `json:"text"`
+	}{text}
 	return one[types.ParsedVariables](ctx, c, post, "/variables/parse", body)
 }

@@ -64,9 +64,9 @@ type Stack struct {
 	// Adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
 	// Atomic and node access.
 	Adopt bool `json:"adopt,omitempty"`
-	// Adoption: how the deploy takes over a compose project; null if it does not.
-	Adoption *AdoptionRequest `json:"adoption,omitempty"`
-	Objects  []DeployedObject `json:"objects,omitempty"`
+	// AdoptOptions: the details of Adopt.
+	AdoptOptions *AdoptionRequest `json:"adopt_options,omitempty"`
+	Objects      []DeployedObject `json:"objects,omitempty"`
 	// Warnings: what the stack does otherwise than its author may expect.
 	Warnings []string `json:"warnings,omitempty"`
 	// Deferred: the changes that the first stage has left for the last.
@@ -76,6 +76,8 @@ type Stack struct {
 	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
 	// run, and if nothing had to change.
 	Deploy *int `json:"deploy,omitempty"`
+	// Adoption: how the deploy takes over a compose project; null if it does not.
+	Adoption *AdoptionPlan `json:"adoption,omitempty"`
 
 	rest string // of a newer server
 }
