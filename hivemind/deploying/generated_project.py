@@ -121,11 +121,11 @@ def require_application(folder: Path) -> None:
         raise InvalidInput("this directory has manifests, and no compose.yaml: use `hivemind apply -f .`")
 
 
-def warn_of_env_file(stack: str, names: Collection[str]) -> list[str]:
+def warn_of_env_file(stack: str, values: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Return the warning that lists the variables which a deploy takes from ``.env``."""
     from api.formats.detection.generation import describe_env_file
 
-    return describe_env_file(names, stack)
+    return describe_env_file(values, names, stack)
 
 
 def warn_of_unused_application(

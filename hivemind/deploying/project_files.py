@@ -134,7 +134,7 @@ def read_project(
             of_file = read_project_variables(here, None, remembered, {**variables, **inputs.variables})
             unset = set(inputs.unset_database_urls).difference(variables, of_file)
             overridden = {*inputs.variables, *(variables if application.is_certain else ())}
-            from_env = warn_of_env_file(name, of_file.keys() - overridden)
+            from_env = warn_of_env_file(name, of_file, of_file.keys() - overridden)
             for warning in (*generated.warnings, *from_env, *explain_missing_databases(name, here, unset)):
                 report(DeployWarning(warning))
         passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]

@@ -161,7 +161,7 @@ def _deploy_project(
     if files:
         used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
         used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
-        for text in describe_env_file(used.intersection(own).difference(variables), request.stack):
+        for text in describe_env_file(own, used.intersection(own).difference(variables), request.stack):
             click.echo(text)
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)

@@ -53,6 +53,10 @@ _OTHER_COMMAND = re.compile(
     r"(?:\w+=\S*\s+)*(?:\./)?(?:bundle|bin/|vendor/|php|java|mix|heroku-php|target/"
     r"|(?:ruby|rails|rake|rackup|puma|unicorn|go|hugo|jekyll|cargo|dotnet|deno|mvnw?|gradlew?)(?:\s|\Z))"
 )
+_DEVELOPMENT_MODE = re.compile(
+    r"(?:\w{0,60}_)?(?:(?:ENV|ENVIRONMENT|MODE|STAGE)=(?:dev|development|local|debug)|DEBUG=(?:1|true|yes|on))",
+    re.IGNORECASE,
+)
 _MAX_NAMED_VARIABLES = 100
 
 
@@ -291,11 +295,13 @@ def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
     return [warning] if others and root != "." else []
 
 
-def describe_env_file(names: Collection[str], stack: str = "") -> list[str]:
-    """Return a warning that lists the variables which a deploy takes from ``.env``, often a file for local runs."""
+def describe_env_file(values: Mapping[str, str], names: Collection[str], stack: str = "") -> list[str]:
+    """Return a warning that lists the `names` which a deploy takes from ``.env``, often a file for local runs."""
     listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
+    modes = join_names([name for name in sorted(names) if _DEVELOPMENT_MODE.fullmatch(f"{name}={values[name]}")])
+    risk = f", and by {modes} it runs in development mode, which can show visitors its settings" if modes else ""
     advice = f"`hivemind env set` overrides them, and `{name_set_command(stack)} --ignore-env-file` ignores the file"
-    return [f"the deploy takes {listed} from .env; {advice}"] if names else []
+    return [f"the deploy takes {listed} from .env{risk}; {advice}"] if names else []
 
 
 def list_project_folders(folder: Folder) -> list[str]:

@@ -67,7 +67,7 @@ def _describe(folder: Folder, kind: str, request: InspectionRequest) -> ProjectD
         missing_variables=_list_missing(
             [*_read_example(folder), *find_database_variables(folder), *in_file], {*of_file, *variables, "PORT"}
         ),
-        warnings=[*generated.warnings, *describe_env_file(of_file.keys() - variables.keys(), request.stack)],
+        warnings=[*generated.warnings, *describe_env_file(of_file, of_file.keys() - variables.keys(), request.stack)],
         effective_build=recipe.describe_build(),
         env_file_variables=_list_missing(in_file, ()),
     )

@@ -33,6 +33,8 @@ _DEVELOPMENT_SERVER = re.compile(
     r" start|(?:ng|vue-cli-service|webpack) serve|(?:astro|next|nuxt|nuxi|vitepress) dev|gatsby develop"
     r"|webpack-dev-server|parcel(?! build)|eleventy\s.{0,200}--serve|live-server)"
 )
+_WATCHER = re.compile(r"(?:^|[\s;&/])(?:gulp|grunt|browser-sync|lite-server)(?:\s(?!build)|\Z)")
+"""These only cause a warning, because version 0.7 ran them as the server."""
 _SITE_BUILDERS = {
     "next": ("out", False),
     "@sveltejs/adapter-static": ("build", False),
@@ -187,7 +189,19 @@ def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: st
     # Node exits if the file of --env-file is missing. The container has the variables already.
     lines = [builder.dockerfile, *["RUN touch .env"] * ("--env-file" in script), "ENV HOST=0.0.0.0"]
     dockerfile = finish(builder.summary, lines, port, make_command(start) if start else None)
-    return replace(builder, dockerfile=dockerfile, port=port, starts_web=bool(start), start_command=start or None)
+    watcher = (
+        f"`{script[:80]}` looks like a tool for development, which may serve all of the project's files; for a static"
+        f" site, run {inputs.advise('--build-method static')}, and for a server, give --start-command"
+    )
+    is_watcher = inputs.build.start_command is None and bool(_WATCHER.search(script))
+    return replace(
+        builder,
+        dockerfile=dockerfile,
+        port=port,
+        starts_web=bool(start),
+        start_command=start or None,
+        warnings=(*builder.warnings, *[watcher] * is_watcher),
+    )
 
 
 def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[str]:

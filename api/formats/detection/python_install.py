@@ -43,6 +43,7 @@ _FIRST_WHEELS: dict[str, dict[int, tuple[int, ...]]] = {
 }
 """By minor version of Python 3: the first release of a compiled library that needs no compiler there."""
 _PIN = re.compile(r"[\w.-]++\s*+==\s*+([0-9]{1,4})\.([0-9]{1,4})\.([0-9]{1,4})\s*+(?:\\|--|\Z)")
+_UNBOUNDED = re.compile(r"[\w.-]++(?:\[[^\]]*+\])?\s*+(?:\*|>=?[^<,]*+)?")
 _CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MAX_INCLUDES = 50
@@ -152,6 +153,9 @@ def plan_installation(folder: Folder, inputs: Inputs) -> Installation:
             (f"pip install {shlex.join(wanted)}", install_with_pip(wanted, inputs)) if wanted else ("", [])
         )
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
+    is_locked = bool(manager) and folder.has(_MANAGERS[manager][0][1])
+    if not is_locked and (loose := [_normalise(each) for each in declared if _UNBOUNDED.fullmatch(each)]):
+        warnings.append(f"{join_names(loose)}: no version is pinned, so builds get the newest, which may not work")
     if (own := inputs.build.install_command) is not None:
         command, install = own.strip(), run_step(own, inputs, is_trusted=False)
         manager = next((word for word in re.findall(r"[\w.-]+", own) if word in _MANAGERS), manager)
@@ -241,6 +245,7 @@ def choose_version(folder: Folder, max_minor: int | None) -> str:
     text = text.strip()[:200]
     if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.[0-9]+(?:\.[0-9]+)?)", text):
         return exact[1]
+    text = text.removeprefix("python-")
     if text in ("*", "system"):
         return f"3.{minors[0]}"
     if not _CLAUSE.search(text) or _CLAUSE.sub("", text).strip(" ,|"):

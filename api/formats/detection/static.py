@@ -54,7 +54,7 @@ def choose_root(folder: Folder, inputs: Inputs) -> str:
     if not root:
         raise DetectionError(
             f"output_folder: found no index.html in {place}; name the site's folder with"
-            f" {inputs.advise('--output-folder DIR')}, or the command that makes it with --build-command"
+            f" {inputs.advise('--output-folder DIR')}, or the command that makes it with --build-command, or add one"
         )
     return root
 

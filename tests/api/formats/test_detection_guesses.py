@@ -11,6 +11,7 @@ from itertools import product
 import pytest
 
 from api.formats.detection.folder import DetectionError
+from api.formats.detection.generation import describe_env_file
 from consensus.model.stack_build import StackBuild
 from hivemind.deploying.events import DeployWarning
 from hivemind.deploying.project_files import Application, read_project
@@ -357,3 +358,29 @@ def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sour
     declared = [re.findall("^ARG (.*)", text, re.MULTILINE) for text in (before, install_step, build_step)]
     assert declared == [["HIVEMIND_BUILD_SECRETS"], ["VITE_URL", "HIVEMIND_BUILD_SECRETS"], []]
     assert generated.withheld == ["DATABASE_URL", "OTHER"]
+
+
+@pytest.mark.parametrize(
+    ("files", "warning", "is_expected"),
+    [
+        (
+            {"main.py": FASTAPI, "requirements.txt": "fastapi\njinja2>=3\nuvicorn==0.30.0"},
+            "fastapi, jinja2: no version",
+            True,
+        ),
+        ({"main.py": FASTAPI, "requirements.txt": "fastapi>=0.100,<1\nuvicorn[standard]~=0.30"}, "no version", False),
+        ({"package.json": package({"start": "node_modules/.bin/gulp watch"}), "index.html": ""}, "development", True),
+        ({"package.json": package({"start": "gulp build && node a.js"}), "a.js": ""}, "development", False),
+    ],
+)
+def test_unpinned_libraries_and_development_tools_cause_a_warning(make, files, warning, is_expected):
+    assert (warning in " ".join(generate(make(files)).warnings)) == is_expected
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_risky"),
+    [("ENVIRONMENT", "development", True), ("DJANGO_DEBUG", "True", True), ("DEBUG", "0", False), ("A", "dev", False)],
+)
+def test_a_development_mode_in_the_env_file_is_named(name, value, is_risky):
+    (warning,) = describe_env_file({name: value}, [name])
+    assert (f"by {name} it runs in development mode" in warning) == is_risky
