@@ -130,6 +130,12 @@ def generate_project(
         for name in sorted(secret.intersection(wanted).difference(secrets))
     ]
     warnings += _warn_of_unused_settings(folder, recipe, inputs)
+    of_file = {name for name, text in other_variables.items() if not REFERENCE.search(text)}
+    if recipe.build_command and (lacking := sorted(of_file - {*stack_variables, *public, *secrets, *NOT_FOR_BUILDS})):
+        warnings.append(
+            f"the build does not get {join_names(lacking)} from .env, which may hold secrets; if it needs one, save"
+            " that with `hivemind env set`"
+        )
 
     build: dict[str, Any] = {"context": "."}
     if recipe.dockerfile:

@@ -79,6 +79,7 @@ _OUTPUT_FLAG = re.compile(
 _BUILDS_MEMBERS = re.compile(
     r"(?:npx )?(?:turbo|lerna|nx|(?:pnpm|npm|yarn|bun)\b(?=.* (?:-r|--recursive|--filter|-ws?|-*workspaces?)\b))[^;&|]*"
 )
+_BASE = re.compile(r"""\bbase\s{0,20}:\s{0,20}["'`]([^"'`\n]{0,200})["'`]""")
 _OUTPUT_ABOVE = re.compile(r"\.\.\W{1,6}(?:dist|build|out|_site|public)\b")
 
 
@@ -222,6 +223,24 @@ def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[s
     return [problem] if servers else []
 
 
+def _warn_of_base(builder: str, configuration: str, package: Package, inputs: Inputs) -> list[str]:
+    """Return a warning if the site is built for a path below the root, as on GitHub Pages."""
+    if builder == "react-scripts":
+        place, base, flag = (
+            "`homepage` in package.json",
+            str(package.homepage or ""),
+            "PUBLIC_URL=/ react-scripts build",
+        )
+    else:
+        found = _BASE.search(configuration)
+        place, base, flag = f"`base` in {builder}.config", found[1] if found else "", f"{builder} build --base /"
+    is_corrected = inputs.build.build_command is not None or re.search("--base|PUBLIC_URL", package.get_script("build"))
+    if is_corrected or not re.sub(r"^(?:\w+:)?//[^/]*", "", base).strip("./"):
+        return []
+    advice = inputs.advise(f"--build-command {shlex.quote(flag)}")
+    return [f"{place} is {base[:200]!r}, so pages will not find their scripts at /; remove it, or run {advice}"]
+
+
 def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Recipe:
     is_guessed = inputs.build.output_folder is None and inputs.build.build_command is None
     warnings = _check_workspace(folder, package, inputs) if is_guessed else []
@@ -230,6 +249,7 @@ def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Re
     builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")
     outputs, is_single_page = _SITE_BUILDERS.get(builder, (f".output/public {_OUTPUTS}", True))
     configuration = _read_configuration(folder, builder) if builder in ("vite", "astro") else ""
+    stage = replace(stage, warnings=(*stage.warnings, *_warn_of_base(builder, configuration, package, inputs)))
     for key, pattern in (("outDir", "{}"), ("root", "{}/dist")):
         if (found := re.search(rf"\b{key}\s*:\s*[\"'`]([\w./-]+)[\"'`]", configuration)) is not None:
             outputs = f"{pattern.format(found[1].replace('../', ''))} {outputs}"

@@ -58,6 +58,7 @@ class Package(Struct, frozen=True, rename="camel"):
     """A ``package.json``."""
 
     main: Any = None
+    homepage: Any = None
     scripts: dict[str, Any] = {}
     dependencies: dict[str, Any] = {}
     dev_dependencies: dict[str, Any] = {}

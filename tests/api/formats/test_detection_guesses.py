@@ -10,8 +10,9 @@ from itertools import product
 
 import pytest
 
-from api.formats.detection.folder import DetectionError
-from api.formats.detection.generation import describe_env_file
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.generation import describe_env_file, generate_project
+from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import StackBuild
 from hivemind.deploying.events import DeployWarning
 from hivemind.deploying.project_files import Application, read_project
@@ -371,9 +372,11 @@ def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sour
         ({"main.py": FASTAPI, "requirements.txt": "fastapi>=0.100,<1\nuvicorn[standard]~=0.30"}, "no version", False),
         ({"package.json": package({"start": "node_modules/.bin/gulp watch"}), "index.html": ""}, "development", True),
         ({"package.json": package({"start": "gulp build && node a.js"}), "a.js": ""}, "development", False),
+        ({**VITE, "vite.config.js": "export default {base: 'https://ann.test/todo/'}"}, "vite build --base /", True),
+        ({**VITE, "vite.config.js": "export default {base: './'}"}, "`base`", False),
     ],
 )
-def test_unpinned_libraries_and_development_tools_cause_a_warning(make, files, warning, is_expected):
+def test_what_may_not_work_in_production_causes_a_warning(make, files, warning, is_expected):
     assert (warning in " ".join(generate(make(files)).warnings)) == is_expected
 
 
@@ -384,3 +387,9 @@ def test_unpinned_libraries_and_development_tools_cause_a_warning(make, files, w
 def test_a_development_mode_in_the_env_file_is_named(name, value, is_risky):
     (warning,) = describe_env_file({name: value}, [name])
     assert (f"by {name} it runs in development mode" in warning) == is_risky
+
+
+def test_the_variables_of_the_env_file_that_a_build_lacks_are_named(make):
+    of_file = {"TITLE": "a", "VITE_URL": "b", "SAVED": "c"}
+    generated = generate_project(Folder(make(VITE)), BuildSettings(), {"SAVED": "d"}, of_file)
+    assert "the build does not get TITLE from .env" in " ".join(generated.warnings)
