@@ -129,13 +129,17 @@ def _follow(draft: Draft, row: DataTransfer) -> None:
             draft.delete(DataTransfer, row.task_id)
     elif row.status == "reverted":
         return
+    elif row.only_keeps:
+        # The rollout runs as usual, since no successor depends on the files.
+        if task.wanted and status not in _FORWARD:
+            draft.delete(DataTransfer, row.task_id)
     elif status in _FORWARD:
         if task.wanted and _is_awaited(draft, row):
             retire(draft, task)
     elif task.wanted or status is DeploymentStatus.ROLLING_BACK:
         draft.put(replace(row, status="reverted"))
         _revive(draft, task)
-        if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK and not row.only_keeps:
+        if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK:
             # They would start with empty volumes before the leader removes them.
             for successor in _list_successors(draft, row):
                 retire(draft, successor)

@@ -32,8 +32,7 @@ def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[Volume
         return []
     base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
     declared = {(short(each.name), normal(each.mount_path)) for each in (() if base is None else base.volumes)}
-    whole = (each for each in spec.volumes if not each.read_only and each.sub_path is None)
-    return [each for each in whole if (short(each.name), normal(each.mount_path)) not in declared]
+    return [each for each in _list_whole_mounts(spec) if (short(each.name), normal(each.mount_path)) not in declared]
 
 
 def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
@@ -43,9 +42,16 @@ def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: Ap
 
 def list_returning_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
     """Return the covering mounts of volumes that were used before, as when a rollback restores a mount."""
-    whole = (each for each in after.volumes if not each.read_only and each.sub_path is None)
+    if STACK_LABEL not in after.labels:
+        return []
+    had = {each.name for each in _list_whole_mounts(before)}
+    whole = [each for each in _list_whole_mounts(after) if each.name not in had]
     used = [each for each in whole if (volume := state.volumes.get(each.name)) is not None and volume.node_id]
-    return _select_covering(before, used) if STACK_LABEL in after.labels else []
+    return _select_covering(before, used)
+
+
+def _list_whole_mounts(spec: AppSpec) -> list[VolumeMount]:
+    return [each for each in spec.volumes if not each.read_only and each.sub_path is None]
 
 
 def _select_covering(before: AppSpec, mounts: list[VolumeMount]) -> list[VolumeMount]:

@@ -120,7 +120,11 @@ def test_released_points_restore_exactly_after_new_backups_and_prunes(release, c
 @pytest.mark.parametrize("release", stored.SITES, ids=stored.name_folder)
 def test_stack_settings_are_read_as_by_the_release(release, cluster):
     for path, before in json.loads((release / "answers.json").read_text()).items():
-        assert list(changed(before, cluster.ask("GET", path), path)) == []
+        now = cluster.ask("GET", path)
+        if path.endswith("/settings"):
+            # Since version 0.8.0, an added database also provides stack variables.
+            now["variables"] = [it for it in now["variables"] if (it["service"], it["source"]) != (None, "database")]
+        assert list(changed(before, now, path)) == []
     for stack in STACKS:
         body = {"services": {"added": {"variables": {"NEW": "1"}}}, "dry_run": True}
         plan = cluster.ask("PATCH", f"/stacks/{stack}/settings", json=body)

@@ -43,8 +43,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
             `database` is the URL of an added database, one of its parts, or a variable of its server. `extends` comes
-            from the service
-            that this one extends.
+            from the service that this one extends.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
         expand, override_database: as it was set.
