@@ -8,7 +8,7 @@ import shlex
 import pytest
 
 from api.formats.compose.loader.loading import load
-from tests.hivemind.manual.followed import NOT_TYPED, pages
+from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.parsing import of_blocks
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
@@ -122,7 +122,7 @@ def test_the_manuals_variables_expand(shop):
     shop.database("add", "redis", "--name", "postgres", "--variable", "DATABASE_URL")
     (page,) = pages(["stack-deploys"])
     for _, command in of_blocks(page):
-        if not command.startswith(tuple(NOT_TYPED)):
+        if command.startswith(("hivemind env", "hivemind database")):
             shop.run(*shlex.split(command.replace("shop", shop.name))[1:])
     broker, url = shop.read("BROKER", "DATABASE_URL")
     assert (broker, url.endswith("@postgres:6379?sslmode=disable")) == (f"{make_url(shop)}/1", True)

@@ -365,3 +365,11 @@ def test_the_manuals_settings_can_be_saved_before_the_first_deploy(shop):
         shop.run(*words, fails=words[0] == "rollback")
     assert list_fields(shop, "cleanup").keys() >= {"extends", "schedule", "args", "time_zone"}
     assert list_fields(shop, "web").keys() == {"health_check", "volumes./app/uploads", "routes.www.example.com"}
+
+
+def test_the_examples_of_set_and_unset_work_in_their_order(shop):
+    (page,) = pages(["command-reference"])
+    for _, command in of_blocks(page):
+        if command.startswith(("hivemind set ", "hivemind unset ")) and " -n shop " in command:
+            shop.run(*shlex.split(command.replace("shop", shop.name))[1:])
+    assert list_fields(shop, "web").keys() == {"routes.www.example.com", "system_packages"}
