@@ -67,7 +67,9 @@ def test_a_scrub_finds_a_damaged_replica_and_it_is_rebuilt(tmp_path, release):
         def has_ended():
             with cluster.client(1) as client:
                 events = client.get("/api/events").json()["data"]["events"]
-            return any(each["type"] == "alert_resolved" and "unreadable files: photo" in str(each) for each in events)
+            # After the rebuild, the alert stays for a minute with another text, so that its receivers get it.
+            damage = [each for each in events if "unreadable files" in str(each)]
+            return "unreadable files: photo" in str(damage) and any(each["type"] == "alert_resolved" for each in damage)
 
         wait_until(has_ended, 120, "the alert and its end", poll_s=1)
         run("admin", "config", "set", "volumes.scrub_interval_s", "0")
