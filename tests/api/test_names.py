@@ -68,7 +68,8 @@ async def test_each_route_finds_its_named_row_in_the_requested_namespace(
         body = {name: value for name, value in body.items() if name != "namespace"}
     before = {namespace: rows(world, namespace) for namespace in BOTH}
     status, text = await ask(admin, route, shop.path(route) + "?namespace=shop", body)
-    assert status != 404 or "'shop/db' has no earlier revision" in text, text
+    # These routes have found the row, which lacks what they need.
+    assert status != 404 or "'shop/db' has no earlier revision" in text or "pg is not a database from" in text, text
     after = {namespace: rows(world, namespace) for namespace in BOTH}
     assert after["default"] == before["default"]
     if route.reads:
