@@ -74,7 +74,7 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
             if PREFIX in command:
                 yield field, "expected no secret reference, which would stay in the image; write $NAME instead"
         if self.start_command is not None and not self.start_command.strip():
-            yield "start_command", "expected a command, such as `node server.js`"
+            yield "start_command", "expected a command, such as 'node server.js'"
         if self.start_command is not None and self.is_static:
             other = "build_method" if self.output_folder is None else "output_folder"
             yield "start_command", f"a static site has none; unset either this or {other}"
