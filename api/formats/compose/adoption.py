@@ -14,9 +14,6 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.formats.compose.adoption_fields import Pair, list_differences
-from api.formats.compose.adoption_images import keep_images
-from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
 from api.formats.compose.adoption_plan import (
     Surroundings,
     describe_source,
@@ -139,6 +136,8 @@ async def plan_adoption(
 
     The objects have a note for each difference from the project. `services` are those of the file.
     """
+    from api.formats.compose.adoption_images import keep_images
+
     _authorise(call)
     options = request or AdoptionRequest()
     if (found := await survey_project(call, stack, options.directory, services)) is None:
@@ -230,6 +229,8 @@ async def _list_registry_namesakes(call: Call, stack: str, node_id: str, survey:
 def _note_connections(
     state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey, request: AdoptionRequest
 ) -> list[Note]:
+    from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
+
     stacks = {
         network: {state.apps[key].spec.namespace for key in state.get_members(lookups.BY_NETWORK["apps"], network)}
         - {stack}
@@ -262,6 +263,8 @@ def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Not
 
 def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield how each service differs from its containers."""
+    from api.formats.compose.adoption_fields import Pair, list_differences
+
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None or each.is_one_off:
