@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import posixpath
 import shlex
-import tarfile
 
 import trio
 
@@ -48,6 +47,8 @@ def format_copy(container: str, path: str, folder: str) -> str:
 
 
 async def _has_content(engine: Engine, engine_id: str, path: str) -> bool:
+    import tarfile
+
     header = b""
     try:
         async with engine.read_files(engine_id, path) as chunks:
