@@ -16,7 +16,6 @@ from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.compose.build_references import fill_build, list_texts
-from api.formats.compose.build_secret_values import add_secrets_digest, list_build_passwords
 from api.formats.compose.stored_variables import list_secret_variables
 from api.http.body import explain
 from api.http.byte_body import LongBody
@@ -125,6 +124,8 @@ async def build(call: Call) -> Stream:
     That needs the permission `apps:update`, too. The argument `HIVEMIND_BUILD_SECRETS`, if given, gets a keyed digest
     of the secrets, so that a new value repeats the steps after its declaration.
     """
+    from api.formats.compose.build_secret_values import add_secrets_digest
+
     builder, pieces = call.deps.builder, _Body(call.pieces)
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
@@ -157,6 +158,8 @@ async def build(call: Call) -> Stream:
 
 def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
     """Return the request with the values of secret variables, and warnings. Raises ApiError."""
+    from api.formats.compose.build_secret_values import list_build_passwords
+
     texts, namespace = list_texts(request), request.namespace
     # Other builds must not depend on the stack's settings being readable.
     has_references = PREFIX.encode() in encode(texts)

@@ -14,14 +14,6 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.formats.compose.adoption_plan import (
-    Surroundings,
-    describe_source,
-    list_host_paths,
-    list_hostnames,
-    map_successors,
-    plan_copies,
-)
 from api.formats.compose.adoption_search import survey_project
 from api.formats.compose.adoption_sharing import Use, list_uses, map_shared_paths
 from api.formats.compose.aliases import add_aliases
@@ -43,7 +35,6 @@ from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.adoption.inspection import get_field
-from runtime.adoption.journals import advise_database_move, format_copy
 from runtime.adoption.survey import ProjectContainer, ProjectSurvey
 
 
@@ -137,6 +128,7 @@ async def plan_adoption(
     The objects have a note for each difference from the project. `services` are those of the file.
     """
     from api.formats.compose.adoption_images import keep_images
+    from api.formats.compose.adoption_plan import Surroundings, list_hostnames, plan_copies
 
     _authorise(call)
     options = request or AdoptionRequest()
@@ -181,6 +173,8 @@ async def plan_adoption(
 
 
 def describe_plan(stack: str, wanted: Wanted, adoption: Adoption) -> AdoptionPlan:
+    from api.formats.compose.adoption_plan import describe_source, list_host_paths
+
     return AdoptionPlan(
         node_id=adoption.node_id,
         project=stack if adoption.project is None else adoption.project.name,
@@ -201,6 +195,8 @@ def _describe_project(
     state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey
 ) -> AdoptedProject | None:
     """Return the record of the project; None below its feature level. Raises ApiError if the adoption needs one."""
+    from api.formats.compose.adoption_plan import map_successors
+
     name = survey.containers[0].project or stack
     own = {each.directory for each in survey.containers}
     namesakes = {each.directory for each in survey.neighbours if each.project == name and not each.is_one_off} - own
@@ -230,6 +226,7 @@ def _note_connections(
     state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey, request: AdoptionRequest
 ) -> list[Note]:
     from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
+    from api.formats.compose.adoption_plan import map_successors
 
     stacks = {
         network: {state.apps[key].spec.namespace for key in state.get_members(lookups.BY_NETWORK["apps"], network)}
@@ -264,6 +261,7 @@ def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Not
 def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield how each service differs from its containers."""
     from api.formats.compose.adoption_fields import Pair, list_differences
+    from api.formats.compose.adoption_plan import map_successors
 
     successors = map_successors(wanted)
     for each in survey.containers:
@@ -276,6 +274,9 @@ def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield refusals for databases and uploads in the containers' own layers, which are not copied."""
+    from api.formats.compose.adoption_plan import map_successors
+    from runtime.adoption.journals import advise_database_move
+
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None:
@@ -295,6 +296,8 @@ def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 
 def _advise_folder(container: str, path: str) -> str:
+    from runtime.adoption.journals import format_copy
+
     folder = f"{container}{path.replace('/', '-')}"
     return (
         f"Stop the container, run `{format_copy(container, path, folder)}`, mount"
@@ -322,6 +325,8 @@ def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 def _note_services(wanted: Wanted, containers: Sequence[ProjectContainer], *, prune: bool) -> Iterator[Note]:
     """Yield notes on the running containers that nothing replaces."""
+    from api.formats.compose.adoption_plan import map_successors
+
     successors = map_successors(wanted)
     for each in (each for each in containers if each.is_running):
         place = f"services.{each.service}"

@@ -30,7 +30,6 @@ from api.dispatch.call import Call
 from api.formats.compose.adoption import AdoptionPlan, AdoptionRequest, describe_plan, plan_adoption
 from api.formats.compose.adoption_search import warn_of_project
 from api.formats.compose.backup_settings import plan_backup_settings
-from api.formats.compose.build_notes import note_ignored_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import MARKER
@@ -166,6 +165,8 @@ async def _deploy_once(
     submission: Submission,
     settings: StackSettings | None,
 ) -> StackAnswer:
+    from api.formats.compose.build_notes import note_ignored_settings
+
     if adopting := explain_adopting(call.state, name):
         raise Conflict(adopting)
     call.identity.authorise_in(SEE_ENV, name)

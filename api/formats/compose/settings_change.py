@@ -12,8 +12,6 @@ from api.deploy_engine.added_databases import complete_databases, keep_database_
 from api.deploy_engine.deploying import check_request, commit, prepare
 from api.deploy_engine.execution import Deployed, execute, rehearse_plan
 from api.deploy_engine.expansions import check_expansions, needs_database_variables
-from api.deploy_engine.field_changes import resolve_fields
-from api.deploy_engine.field_checks import check_fields
 from api.deploy_engine.settings_patch import (
     StackSettingsChange,
     VariableChanges,
@@ -28,7 +26,6 @@ from api.deploy_engine.settings_store import (
 from api.deploy_engine.submission import Submission, replanning
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call, refuse_problems
-from api.formats.compose.build_notes import check_build, warn_of_next_build
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.renderings import describe_running, load_rendering
 from api.formats.compose.secrecy import keep_secret
@@ -62,6 +59,10 @@ async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> 
 
 
 async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
+    from api.deploy_engine.field_changes import resolve_fields
+    from api.deploy_engine.field_checks import check_fields
+    from api.formats.compose.build_notes import check_build, warn_of_next_build
+
     state = call.state
     if reason := explain_refusal(state, Step.SETTINGS_CHANGE, stack):
         raise Conflict(reason)

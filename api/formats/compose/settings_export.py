@@ -13,7 +13,6 @@ from api.deploy_engine.database_specs import mount_password
 from api.deploy_engine.wanted import Wanted
 from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.secrecy import parse_dot_env, select_named
-from api.formats.compose.spec_export import PROJECT_NAME, write_extension, write_spec
 from api.formats.compose.stored_variables import quote_variable, write_variables
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
@@ -55,6 +54,8 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
 
     Secret values are left out, and so are the settings of services that are not `running`.
     """
+    from api.formats.compose.spec_export import PROJECT_NAME
+
     if variables := _select_variables(files, settings):
         text = files.variables + "\n" * (files.variables[-1:] not in ("", "\n"))
         environment = {name: value for name, value in files.environment.items() if name not in variables}
@@ -147,6 +148,8 @@ def _add_connections(service: dict[str, Any], name: str, settings: StackSettings
 
 def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
     """Return the keys for an added service or a patch, and the fields that compose cannot express."""
+    from api.formats.compose.spec_export import write_extension, write_spec
+
     if settings.extends:
         return write_extension(running, settings.extends)
     base = settings.spec or type(running)(name=name, image=running.image)
