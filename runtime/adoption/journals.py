@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import posixpath
 import shlex
+import tarfile
 
 import trio
 
@@ -47,8 +48,6 @@ def format_copy(container: str, path: str, folder: str) -> str:
 
 
 async def _has_content(engine: Engine, engine_id: str, path: str) -> bool:
-    import tarfile
-
     header = b""
     try:
         async with engine.read_files(engine_id, path) as chunks:

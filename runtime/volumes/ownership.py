@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import tarfile
 
 from consensus.queries.data_transfers import find_stored_source, list_added_mounts
 from runtime.engine.access import Access
@@ -49,8 +50,6 @@ def _parse_id(text: str) -> int | None:
 
 async def _read_passwd(engine: Engine, engine_id: str) -> str:
     """Return "" if the container has no such regular file of a plausible size."""
-    import tarfile
-
     archive = bytearray()
     try:
         async with engine.read_files(engine_id, "/etc/passwd") as chunks:
