@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.formats.compose.adoption import AdoptionInputs, describe_inputs
+from api.formats.compose.adoption_types import AdoptionInputs
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
@@ -13,6 +13,8 @@ from consensus.rights.access import CHANGE_NODES, SEE_ENV
 
 async def get_stack_adoption(call: Call) -> Response:
     """Get the shared folders and the images of the compose project that the stack would adopt."""
+    from api.formats.compose.adoption import describe_inputs
+
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in(SEE_ENV, name)
     services = call.query.words("services")

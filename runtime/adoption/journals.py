@@ -34,17 +34,19 @@ async def find_unmounted_journal(engine: Engine, container: ProjectContainer) ->
 
 def advise_database_move(container: str, path: str) -> str:
     """Return how to move a database file with its journals into a mounted folder."""
-    name, folder = posixpath.basename(path), f"{container}{path.replace('/', '-')}"
+    name, (folder, command) = posixpath.basename(path), plan_copy(container, path)
     return (
-        f"Stop the container, run `{format_copy(container, path, folder)}`, and copy {name}-wal and {name}-journal into"
+        f"Stop the container, run `{command}`, and copy {name}-wal and {name}-journal into"
         f" that folder too, if they exist. Give the folder to the app's user, mount ./{folder} at /db-data in the file,"
         f" make the app open /db-data/{name}, and run `docker compose up -d`"
     )
 
 
-def format_copy(container: str, path: str, folder: str) -> str:
-    """Return a command that copies into a new folder. `docker cp` alone would overwrite an existing one's files."""
-    return f"mkdir {shlex.quote(folder)} && {shlex.join(['docker', 'cp', '-a', f'{container}:{path}', folder])}"
+def plan_copy(container: str, path: str) -> tuple[str, str]:
+    """Return a new folder, and the command that copies into it. `docker cp` alone would overwrite existing files."""
+    folder = f"{container}{path.replace('/', '-')}"
+    copy = shlex.join(["docker", "cp", "-a", f"{container}:{path}", folder])
+    return folder, f"mkdir {shlex.quote(folder)} && {copy}"
 
 
 async def _has_content(engine: Engine, engine_id: str, path: str) -> bool:

@@ -212,7 +212,7 @@ class NodeAdoptions:
         # A reboot during the copy may have ended containers, which a rollback should still bring back.
         planned = {each.engine_id for each in adoption.containers if each.is_running}
         containers = tuple(
-            replace(each, is_running=each.is_running or each.engine_id in planned)
+            replace(each.as_adopted(), is_running=each.is_running or each.engine_id in planned)
             for each in await self._list_planned(row, adoption)
         )
         if isinstance(outcome := await insist(self._proposer, StopAdoptedProject(row.id, containers)), Refusal):
@@ -224,9 +224,10 @@ class NodeAdoptions:
             if not await trio.to_thread.run_sync(copy.update):
                 raise _Failed(f"another program writes to {copy.volume.directory}: stop it first")
             await trio.to_thread.run_sync(copy.record_base)
-        if running := [each.name for each in await self._list_planned(row, adoption) if each.is_running]:
+        containers = await self._list_planned(row, adoption)
+        if running := [each.name for each in containers if each.is_running]:
             raise _Failed(f"container {running[0]} was started again while its data was copied")
-        for container in await self._list_project(row, adoption):
+        for container in containers:
             if path := await find_unmounted_journal(self._engine, container):
                 advice = advise_database_move(container.name, path.rpartition("-")[0])
                 raise _Failed(
@@ -234,12 +235,12 @@ class NodeAdoptions:
                     f" mounts. Do not remove the container yet. {advice}"
                 )
 
-    async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
+    async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
         """Return the project's containers as they are now. Other ones than those of the plan may have other data."""
         found = await self._list_project(row, adoption)
         if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
             raise _Failed("the containers of the compose project changed after the plan was made")
-        return tuple(each.as_adopted() for each in found)
+        return found
 
     async def _list_project(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
         project = adoption.project or AdoptedProject(name=row.stack, node_id=self._node_id)

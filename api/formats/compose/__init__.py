@@ -6,6 +6,7 @@ loader/              loads compose projects as ``docker compose config`` does
 adoption.py          plans the adoption of a compose project; adoption_search.py: finds the project
 adoption_fields.py   compares its containers with the services; adoption_images.py: keeps their images
 adoption_plan.py     which of its data goes where; adoption_sharing.py: which data other containers use, too
+adoption_types.py    the requests and responses of an adoption
 adoption_neighbours.py  the connections that an adoption would cut
 aliases.py           the network aliases of a project's services
 backup_settings.py   `backup` in `x-hivemind`

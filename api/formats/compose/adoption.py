@@ -8,14 +8,25 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import trio
-from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
+from api.formats.compose.adoption_fields import Pair, list_differences
+from api.formats.compose.adoption_images import keep_images
+from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
+from api.formats.compose.adoption_plan import (
+    Surroundings,
+    describe_source,
+    list_host_paths,
+    list_hostnames,
+    map_successors,
+    plan_copies,
+)
 from api.formats.compose.adoption_search import survey_project
 from api.formats.compose.adoption_sharing import Use, list_uses, map_shared_paths
+from api.formats.compose.adoption_types import AdoptionCopy, AdoptionInputs, AdoptionPlan, AdoptionRequest
 from api.formats.compose.aliases import add_aliases
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from api.specs import image_pins
@@ -35,66 +46,8 @@ from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.adoption.inspection import get_field
+from runtime.adoption.journals import advise_database_move, plan_copy
 from runtime.adoption.survey import ProjectContainer, ProjectSurvey
-
-
-class AdoptionRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The details of `adopt`. All paths but `directory` are relative to that.
-
-    Attributes:
-        allow_disconnect: whether to accept that containers lose connections. A loss of data is never accepted.
-        directory: the client's project directory. It tells apart projects with the same name.
-        files, env_files: the compose files and the files of variables that the client has read.
-        built_images: the images that the client builds for this deploy, which replace the running ones.
-        folders: the project's folders, by the volumes that stand for them.
-    """
-
-    allow_disconnect: bool = False
-    directory: str = ""
-    files: list[str] = []
-    env_files: list[str] = []
-    built_images: list[str] = []
-    folders: dict[str, str] = {}
-
-
-class AdoptionInputs(Struct, frozen=True, kw_only=True):
-    """What a client needs before it reads the mounted files of a project to adopt.
-
-    Attributes:
-        node_id: the project's node; null if the stack has services, so that nothing is adopted.
-        shared_paths: the mounted paths that other containers use, too, relative to the project's directory. Each needs
-            a volume of its own, which the adoption leaves in place.
-        images: the image of each service's container, so that it need not be built.
-    """
-
-    node_id: str | None = None
-    shared_paths: list[str] = []
-    images: dict[str, str] = {}
-
-
-class AdoptionCopy(Struct, frozen=True, kw_only=True):
-    """A volume of the stack, and in words the data that it gets."""
-
-    volume: str
-    source: str
-
-
-class AdoptionPlan(Struct, frozen=True, kw_only=True):
-    """How a deploy takes over a compose project.
-
-    Attributes:
-        project: the name of the compose project.
-        containers: the names of those that are stopped, and no longer start at boot.
-        host_paths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
-        in_place: the volumes that stand for such paths, because other containers use these folders, too.
-    """
-
-    node_id: str
-    project: str = ""
-    containers: list[str]
-    copies: list[AdoptionCopy]
-    host_paths: list[str]
-    in_place: list[str] = []
 
 
 def _authorise(call: Call) -> None:
@@ -127,9 +80,6 @@ async def plan_adoption(
 
     The objects have a note for each difference from the project. `services` are those of the file.
     """
-    from api.formats.compose.adoption_images import keep_images
-    from api.formats.compose.adoption_plan import Surroundings, list_hostnames, plan_copies
-
     _authorise(call)
     options = request or AdoptionRequest()
     if (found := await survey_project(call, stack, options.directory, services)) is None:
@@ -173,8 +123,6 @@ async def plan_adoption(
 
 
 def describe_plan(stack: str, wanted: Wanted, adoption: Adoption) -> AdoptionPlan:
-    from api.formats.compose.adoption_plan import describe_source, list_host_paths
-
     return AdoptionPlan(
         node_id=adoption.node_id,
         project=stack if adoption.project is None else adoption.project.name,
@@ -195,8 +143,6 @@ def _describe_project(
     state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey
 ) -> AdoptedProject | None:
     """Return the record of the project; None below its feature level. Raises ApiError if the adoption needs one."""
-    from api.formats.compose.adoption_plan import map_successors
-
     name = survey.containers[0].project or stack
     own = {each.directory for each in survey.containers}
     namesakes = {each.directory for each in survey.neighbours if each.project == name and not each.is_one_off} - own
@@ -225,9 +171,6 @@ async def _list_registry_namesakes(call: Call, stack: str, node_id: str, survey:
 def _note_connections(
     state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey, request: AdoptionRequest
 ) -> list[Note]:
-    from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
-    from api.formats.compose.adoption_plan import map_successors
-
     stacks = {
         network: {state.apps[key].spec.namespace for key in state.get_members(lookups.BY_NETWORK["apps"], network)}
         - {stack}
@@ -260,9 +203,6 @@ def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Not
 
 def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield how each service differs from its containers."""
-    from api.formats.compose.adoption_fields import Pair, list_differences
-    from api.formats.compose.adoption_plan import map_successors
-
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None or each.is_one_off:
@@ -274,9 +214,6 @@ def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield refusals for databases and uploads in the containers' own layers, which are not copied."""
-    from api.formats.compose.adoption_plan import map_successors
-    from runtime.adoption.journals import advise_database_move
-
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None:
@@ -296,11 +233,9 @@ def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 
 def _advise_folder(container: str, path: str) -> str:
-    from runtime.adoption.journals import format_copy
-
-    folder = f"{container}{path.replace('/', '-')}"
+    folder, command = plan_copy(container, path)
     return (
-        f"Stop the container, run `{format_copy(container, path, folder)}`, mount"
+        f"Stop the container, run `{command}`, mount"
         f" ./{folder}/{posixpath.basename(path)} at {path} in the file, and run `docker compose up -d`. If it is not"
         f" needed, add {path} to the service's `tmpfs`"
     )
@@ -325,8 +260,6 @@ def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 def _note_services(wanted: Wanted, containers: Sequence[ProjectContainer], *, prune: bool) -> Iterator[Note]:
     """Yield notes on the running containers that nothing replaces."""
-    from api.formats.compose.adoption_plan import map_successors
-
     successors = map_successors(wanted)
     for each in (each for each in containers if each.is_running):
         place = f"services.{each.service}"

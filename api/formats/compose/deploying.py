@@ -27,8 +27,8 @@ from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.adoption import AdoptionPlan, AdoptionRequest, describe_plan, plan_adoption
 from api.formats.compose.adoption_search import warn_of_project
+from api.formats.compose.adoption_types import AdoptionPlan, AdoptionRequest
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
@@ -190,11 +190,15 @@ async def _deploy_once(
     )
     prune = body.prune is not False
     rivals = [] if body.adopt else await warn_of_project(call, name)
+    plan: AdoptionPlan | None = None
     # A comparison with a refused file would report the consequences of the refusals, and advise wrongly.
     if body.adopt and not objects.refusals:
+        from api.formats.compose.adoption import describe_plan, plan_adoption
+
         services = list(body.compose.get("services", ()))
         objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
         submission = replace(submission, adoption=adoption)
+        plan = None if adoption is None else describe_plan(name, objects, adoption)
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
     storage = await plan_storage(call, name, source, external=_list_external(objects))
     previous = await load_rendering(call, name)
@@ -235,7 +239,6 @@ async def _deploy_once(
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
     done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
-    plan = None if submission.adoption is None else describe_plan(name, objects, submission.adoption)
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
 
