@@ -23,10 +23,10 @@ from consensus.model.resources import Resources
 from consensus.model.secret_references import PREFIX
 from consensus.model.spec_merge import Path, identify_route, name_variable_mount
 from consensus.model.spec_patch import InvalidPatch, combine_patches, name_path, parse_patch
+from consensus.model.stack_build import VARIABLE_NAME
 from consensus.model.stack_settings import AddedDatabase, Amount, Engine, ServiceSettings, StackSettings, Variable
 
 _STACK_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
-_SECRET_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _DATABASE = re.compile(r"[a-z]([a-z0-9-]{0,38}[a-z0-9])?")
 
 
@@ -159,7 +159,7 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         yield from _list_variable_problems(self.variables)
         for name, given in self.variables.items():
             is_secret = isinstance(given, VariableChange) and given.secret
-            if given is not None and not (_SECRET_VARIABLE if is_secret else _STACK_VARIABLE).fullmatch(name):
+            if given is not None and not (VARIABLE_NAME if is_secret else _STACK_VARIABLE).fullmatch(name):
                 yield "variables", f"expected names of letters, digits and underscores, got {name[:80]!r}"
         for name, change in self.services.items():
             yield from ((f"services.{name}.{field}", text) for field, text in _list_problems(name, change))
@@ -193,7 +193,7 @@ def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]
         if not _DATABASE.fullmatch(name):
             yield "database", "expected a name of at most 40 lowercase letters, digits and dashes, as it is a host name"
         variable = change.database.variable
-        if variable is not None and (not _SECRET_VARIABLE.fullmatch(variable) or variable.startswith(PREFIX)):
+        if variable is not None and (not VARIABLE_NAME.fullmatch(variable) or variable.startswith(PREFIX)):
             yield "database.variable", f"expected a name such as DATABASE_URL, got {variable[:80]!r}"
 
 

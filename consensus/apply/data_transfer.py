@@ -78,7 +78,9 @@ def _begin(draft: Draft, deployment: Deployment) -> None:
     state = draft.state
     app, spec = state.apps[deployment.app], state.specs[deployment.app, deployment.new_revision]
     source = find_stored_source(state, spec.namespace)
-    for task in list_replicas_with_containers(state, app) if source is not None and spec.volumes else ():
+    if source is None or not spec.volumes:
+        return
+    for task in list_replicas_with_containers(state, app):
         assert task.node_id is not None
         before = state.specs[task.app, task.revision]
         added = list_covering_mounts(source, before, spec)

@@ -13,6 +13,7 @@ from api.deploy_engine.database_specs import mount_password
 from api.deploy_engine.notes import Note
 from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.render.passwords import may_wait_for
+from api.deploy_engine.rollback_settings import list_volume_mounts
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
 from api.deploy_engine.wanted import OWNER_LABELS, ComposeContent, Wanted
@@ -161,7 +162,7 @@ class ServiceSpecs:
             if each.extends:
                 yield Unapplied(kind="service", service=name, name=each.extends)
             elif not each.is_added:
-                volumes = {field.value["name"] for field in each.patch if field.path[0] == "volumes" and field.value}
+                volumes = {field.value["name"] for field in list_volume_mounts(each)}
                 yield from (Unapplied(kind="volume", service=name, name=it) for it in sorted(volumes - mounted))
 
     def add_routes(self) -> None:

@@ -57,7 +57,7 @@ def fill_build(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildR
         name: resolve(f"build secret {name}", value.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         for name, value in request.credentials.secrets.items()
     }
-    # A secret may be a URL, whose password a log could show by itself.
+    # A secret may be a URL, whose password a log could show separately.
     texts = (value.decode(errors="replace") for value in request.credentials.secrets.values())
     masked += (values[name] for text in texts for name in list_variables(text) if name in values)
     if missing:

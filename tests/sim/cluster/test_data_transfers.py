@@ -154,6 +154,7 @@ def test_files_from_the_time_without_the_volume_become_a_kept_copy(start, writte
     assert "has data of its own" in shop.mount()[0]
     shop.settle("running")
     assert shop.read_files() == {"a": b"one"}
+    # Simulated time for the cleaner's report, which must not come if nothing was written.
     time.sleep(120)
     assert (shop.read_volumes(), len(shop.list_kept())) == ({"a": b"one"} | written, len(written))
 
@@ -199,7 +200,7 @@ def test_a_lost_node_copies_the_files_when_it_returns(start, meanwhile):
         assert [file.read_bytes() for file in kept if file.exists()] == [b"one"]
         return
     if meanwhile == "cancel":
-        assert "volume uploads" in shop.mount()[0]
+        assert "because volume uploads has data of its own" in shop.mount()[0]
     shop.settle("running")
     assert shop.read_files() == {"a": b"one"}
 

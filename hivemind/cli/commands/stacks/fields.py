@@ -91,7 +91,7 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
         return
     settings = fetch_settings(session, stack)
     if not (rows := list(_list_settings(session, settings, name))):
-        _require_service(session, stack, name)
+        _require_service(session, stack, settings, name)
     show(session.output, rows, _COLUMNS)
     if name == BUILT_SERVICE and settings.get("is_build_pending"):
         print_remark("The running version was built with other build settings; the next deploy applies these.")
@@ -105,11 +105,11 @@ def _send(
     change_settings(session, stack, body, **options)
 
 
-def _require_service(session: Session, stack: str, name: str) -> None:
+def _require_service(session: Session, stack: str, settings: Mapping[str, Any], name: str) -> None:
     """Refuse a misspelt name. Before the first deploy, any name may be right."""
     detail = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}"))
     names = sorted(each["name"].rpartition("/")[2] for each in (*detail["services"], *detail.get("jobs", ())))
-    is_saved = any(each["name"] == name for each in fetch_settings(session, stack)["services"])
+    is_saved = any(each["name"] == name for each in settings["services"])
     if names and name not in names and not is_saved:
         raise click.UsageError(f"expected a service of stack {stack} ({', '.join(names)}), got {name!r}")
 
@@ -190,7 +190,7 @@ def unset(
         is_added = any(each["name"] == name and (each["spec"] or each.get("extends")) for each in settings["services"])
         names = [each["field"] for each in _list_settings(session, settings, name)]
         if not (is_added or names):
-            _require_service(session, stack, name)
+            _require_service(session, stack, settings, name)
             print_remark(f"Service {name} of stack {stack} has no settings.")
             return
     build = dict.fromkeys(each for each in names if each in BUILD_FIELDS and name == BUILT_SERVICE)
