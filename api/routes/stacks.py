@@ -26,7 +26,6 @@ from api.dispatch.call import Call
 from api.dispatch.noun_routes import list_page
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.reading import read_project
 from api.formats.compose.renderings import describe_running, render_running
 from api.formats.compose.rollbacks import undo_last_deploy
 from api.formats.compose.settings_export import add_settings
@@ -190,6 +189,8 @@ async def revert_stack(call: Call) -> Response:
 
 async def read_compose_file(call: Call) -> Response:
     """Read a compose file, without deploying it."""
+    from api.formats.compose.reading import read_project
+
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
     # Only those who may deploy the stack learn what it has.

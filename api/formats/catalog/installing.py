@@ -49,7 +49,6 @@ from api.formats.catalog.values import Values, is_within
 from api.formats.catalog.wishes import list_logins, list_wants
 from api.formats.compose.deploying import StackBody, deploy_project
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import load_variables, plan_variables
 from api.formats.compose.translation import list_present, translate_stack
@@ -375,6 +374,8 @@ def _read(
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
 ) -> _Project:
+    from api.formats.compose.reading import read_project
+
     read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
     return _Project(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
 

@@ -35,7 +35,6 @@ from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import MARKER
 from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
-from api.formats.compose.reading import read_project
 from api.formats.compose.readings import compare_readings, read_files
 from api.formats.compose.renderings import load_rendering, update_source
 from api.formats.compose.routes import EXTENSION
@@ -300,6 +299,8 @@ async def _translate_request(
 
 def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]) -> bool:
     """Return whether `compose` is what the node makes of `source`, as for the dashboard. This blocks."""
+    from api.formats.compose.reading import read_project
+
     assert body.source is not None
     try:
         return read_project(stack, body.source, present, stack_variables=variables).compose == body.compose
@@ -322,6 +323,8 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
 
     Whoever changes the stack next begins with these files.
     """
+    from api.formats.compose.reading import read_project
+
     if body.source is None or call.author.may_change_nodes:
         return
     call.identity.authorise_in(SEE_ENV, name)

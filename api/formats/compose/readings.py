@@ -18,7 +18,6 @@ from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, name_image
-from api.formats.compose.reading import read_project
 from api.formats.compose.secret_fields import map_shown_values
 from api.formats.compose.translation import list_present, translate_stack
 from consensus.model.database_variables import FALLBACK_PREFIX
@@ -57,6 +56,8 @@ async def read_files(
 
     `new_secrets`: those that the request creates. Like those that exist, they need no file.
     """
+    from api.formats.compose.reading import read_project
+
     state = call.state
     present = {**list_present(state, stack), "images": (), "builds": ()}
     present["secrets"] = {*present["secrets"], *new_secrets}

@@ -14,7 +14,6 @@ from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.sources import find_names
 from api.formats.compose.stored_files import load_files
 from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX
 from consensus.model.expansion import TooLarge
@@ -34,6 +33,8 @@ def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
 
 def select_named(files: ComposeFiles, variables: Collection[str]) -> list[str]:
     """Return those of the added databases' `variables` that the files may refer to."""
+    from api.formats.compose.loader.sources import find_names
+
     texts = [files.file, files.variables, *(each.content for each in files.files.values())]
     used = {name for text in texts if DATABASE_PREFIX in text for name in find_names(text)}
     used |= {FALLBACK_PREFIX + (found[1] or found[2]) for text in texts for found in _WITHOUT_DEFAULT.finditer(text)}

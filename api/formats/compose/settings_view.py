@@ -15,7 +15,6 @@ from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import MARKER, has_build_settings
-from api.formats.compose.loader.sources import find_names
 from api.formats.compose.renderings import describe_running, render_running
 from api.formats.compose.secrecy import parse_dot_env
 from api.formats.compose.stored_files import load_files
@@ -189,6 +188,8 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
 def _describe_stack_variables(
     settings: StackSettings, files: ComposeFiles | None, origin: Source, hidden: set[str]
 ) -> dict[str, StackVariable]:
+    from api.formats.compose.loader.sources import find_names
+
     given, used = {}, None
     if files is not None:
         given = parse_dot_env(files)
