@@ -123,7 +123,6 @@ MAIN_COMMANDS: Mapping[str, Mapping[str, str]] = {
         "set": "Set a service's volumes, command or checks; add a worker or cron job.",
         "domain add": "Serve a domain over HTTPS; --save keeps it across deploys.",
         "database add": "Add PostgreSQL, MariaDB or Redis, and connect the services.",
-        "catalog install": "Install a stack from a template.",
     },
     "Backups": {
         "backup init": "Set up automatic backups of all stacks.",

@@ -44,8 +44,9 @@ def test_every_other_way_to_deploy_back_up_or_roll_back_names_the_recommended_on
     recommended = set()
     for advice, paths in RECOMMENDED.items():
         words = shlex.split(advice.split("`")[1])[1:]
-        recommended.add(" ".join(words[:2]))
-        text = show_help(*words[:2], "--help")
+        command = [word for word in words[:2] if not word.isupper()]
+        recommended.add(" ".join(command))
+        text = show_help(*command, "--help")
         assert "Recommended" not in text
         assert all(word in text for word in words[2:] if word.startswith("--")), advice
         for path in paths:
