@@ -12,6 +12,7 @@ from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.views.container import time_or_none
+from api.views.stack_cause import AlertCause, find_alert_cause
 from consensus.commands import AcknowledgeAlert
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Alert
@@ -29,6 +30,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
         namespace: that of the resource, if it is in one.
         kind: such as ``node-lost``; `subject` is the name of the app, node or backup schedule that it is about.
         title: a few words. `message` has the cause and the next step.
+        cause: the failed deploy or build that it follows from; null for other alerts.
     """
 
     id: str
@@ -43,6 +45,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
     acknowledged_by: str | None
     acknowledged_at: str | None
     title: str = ""
+    cause: AlertCause | None = None
 
 
 def alert_item(state: State, alert: Alert) -> AlertItem:
@@ -60,6 +63,7 @@ def alert_item(state: State, alert: Alert) -> AlertItem:
         acknowledged_by=alert.acknowledged_by,
         acknowledged_at=time_or_none(alert.acknowledged_at_s),
         title=make_title(alert),
+        cause=find_alert_cause(state, alert),
     )
 
 

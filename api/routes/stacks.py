@@ -93,7 +93,8 @@ def _visible(context: ReadContext, name: str) -> bool:
 
 def _make_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> StackView:
     may_see = context.identity.reach(SEE_ENV).holds(name)
-    return StackView(context.state, name, apps, context.now_s, watch_s, shows_variables=may_see)
+    shows_logs = context.identity.reach(Need(Access.VIEW, "logs:read")).holds(name)
+    return StackView(context.state, name, apps, context.now_s, watch_s, shows_variables=may_see, shows_logs=shows_logs)
 
 
 STACK = Noun(

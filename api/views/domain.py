@@ -174,7 +174,7 @@ def domain_detail(state: State, domain: str, routed: Routed, now_s: float) -> Do
                 url=make_url(state, route),
                 app=short(app.name),
                 namespace=app.spec.namespace,
-                serving_replicas=None if route.redirect else _serving(state, app, route),
+                serving_replicas=None if route.redirect else count_serving(state, app, route),
                 settings=route,
             )
             for app, route in sorted(routed, key=lambda each: each[1].path)
@@ -192,7 +192,7 @@ def make_url(state: State, route: HttpRoute) -> str:
     return f"{scheme}://{route.domain}{'' if port == usual else f':{port}'}{route.path}"
 
 
-def _serving(state: State, app: App, route: HttpRoute) -> int:
+def count_serving(state: State, app: App, route: HttpRoute) -> int:
     """The number of replicas that get the route's requests, without those that were seen not to listen on its port."""
     port = app.spec.port_of(route) or 0
     tasks = filter(state.takes_traffic, state.list_app_tasks(app.name))
@@ -202,7 +202,7 @@ def _serving(state: State, app: App, route: HttpRoute) -> int:
 def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
     """Yield the reason for each route that no replica serves."""
     for app, route in routed:
-        if route.redirect is None and not _serving(state, app, route):
+        if route.redirect is None and not count_serving(state, app, route):
             tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
             closed = min((task.status.message for task in tasks if task.status.find(*ABOUT_PORTS)), default="")
             yield f"app {short(app.name)!r} has no serving replica" + (f": {closed}" if closed else "")

@@ -15,6 +15,7 @@ from api.views.durable_responses import DurabilityView, make_durability
 from api.views.fields import same_fields
 from api.views.job import JobItem, job_item, list_stack_jobs
 from api.views.on_demand import OnDemand
+from api.views.stack_cause import StackFailureCause, describe_stack_cause
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_intent import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
 from api.views.stack_layers import StackLayerData
@@ -98,6 +99,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
             Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
+        cause: the root cause if its last deploy or build has failed; null while another one is in progress.
     """
 
     services: list[AppItem]
@@ -109,6 +111,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     unapplied: list[StackUnapplied] = field(default_factory=list)
     manual_changes: list[StackManualChange] = field(default_factory=list)
     data_outside_volumes: list[StackLayerData] | None = None
+    cause: StackFailureCause | None = None
 
 
 _MOST_URLS = 10
@@ -197,7 +200,7 @@ def _decide_status(
 class StackView:
     """Computes each field of `StackDetail` on first use, so that a list pays only for the fields that it returns.
 
-    `shows_variables`: whether the reader may see the names of the stack's variables.
+    `shows_variables`: whether the reader may see the names of the stack's variables. `shows_logs`: likewise its logs.
     """
 
     def __init__(
@@ -209,8 +212,9 @@ class StackView:
         deploy_watch_s: float = 0.0,
         *,
         shows_variables: bool = False,
+        shows_logs: bool = False,
     ) -> None:
-        self._shows_variables = shows_variables
+        self._shows_variables, self._shows_logs = shows_variables, shows_logs
         self._state, self._apps, self._now_s, self._watch_s = state, apps, now_s, deploy_watch_s
         self._jobs = list_stack_jobs(state, name)
         self._members: list[App | Job] = [*apps, *self._jobs]
@@ -322,6 +326,10 @@ class StackView:
     @cached_property
     def manual_changes(self) -> list[StackManualChange]:
         return describe_manual_changes(self._state, self.name, shows_variables=self._shows_variables)
+
+    @cached_property
+    def cause(self) -> StackFailureCause | None:
+        return describe_stack_cause(self._state, self.name, shows_logs=self._shows_logs)
 
     @cached_property
     def summary(self) -> StackSummary:

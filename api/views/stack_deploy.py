@@ -9,20 +9,12 @@ from msgspec import Struct
 from api.views.container import time_or_none
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
 from api.views.fields import same_fields
+from api.views.stack_cause import StackFailureCause, advise_from_logs, describe_deploy_cause
 from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
-from consensus.model.database_logins import name_reference
-from consensus.model.missing_database import (
-    URL_ENGINES,
-    advise_database,
-    advise_plain_connection,
-    list_logged_variables,
-)
-from consensus.model.namespace import short
 from consensus.model.stack_deploy import (
-    DeployFailure,
     MigrationStatus,
     ObjectChange,
     SourceKind,
@@ -32,10 +24,9 @@ from consensus.model.stack_deploy import (
 from consensus.queries.adoptions import describe_awaited_step
 from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
 from consensus.queries.inferred_state import infer_current_deploy
-from consensus.queries.stack_deploys import find_newest_deploy, find_row
+from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
-from consensus.store.tables import list_keys
 
 _MOST_NAMED = 3
 
@@ -158,6 +149,7 @@ class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
         rollback_changes: those of its automatic rollback.
         adoption: null unless it takes over a compose project.
         migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
+        cause: the root cause; null unless it has failed or is being rolled back.
     """
 
     services: list[StackDeployService]
@@ -165,6 +157,7 @@ class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
     rollback_changes: list[StackDeployChange]
     adoption: StackDeployAdoption | None = None
     migrations: list[StackDeployMigration] = []
+    cause: StackFailureCause | None = None
 
 
 def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: float) -> StackDeploySummary | None:
@@ -189,7 +182,7 @@ def deploy_detail(
             message=each.message,
             deployment_id=each.deployment_id or None,
             failed_replicas=describe_failed_replicas(each.replicas if shows_logs else ()),
-            advice=_advise(state, row.stack, each) if shows_logs else "",
+            advice=step.text if shows_logs and (step := advise_from_logs(state, row.stack, each)) else "",
         )
         for each in row.failures
     ]
@@ -200,27 +193,8 @@ def deploy_detail(
         rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
         adoption=None if row.adoption is None else _describe_adoption(row.adoption),
         migrations=[StackDeployMigration(name=name, status=each.status) for name, each in row.migrations.items()],
+        cause=describe_deploy_cause(state, row, shows_logs=shows_logs),
     )
-
-
-def _advise(state: State, stack: str, failure: DeployFailure) -> str:
-    for replica in failure.replicas:
-        # The replica may be that of a migration for which the failed service waits. Its row may be gone.
-        task = state.tasks.get(replica.container_id)
-        name = failure.name if task is None or task.run else short(task.app)
-        row = find_row(state, "apps", stack, name) or find_row(state, "jobs", stack, name)
-        if row is None:
-            continue
-        given = {*row.spec.env, *(mount.env for mount in (*row.spec.secrets, *row.spec.configs))}
-        has_added = any(mount.env and mount.env.startswith(name_reference("")) for mount in row.spec.secrets)
-        if has_added and (advice := advise_plain_connection(name, replica.last_lines)):
-            return advice
-        for variable in list_logged_variables(replica.last_lines):
-            # A stack with a server of its own needs only the variable.
-            apps = (state.apps[key] for key in list_keys(state, "apps", stack))
-            if variable not in given and not any(URL_ENGINES[variable] in app.spec.image for app in apps):
-                return f"{name} has no {variable}; {advise_database(stack, variable)}"
-    return ""
 
 
 def _describe_adoption(adoption: Adoption) -> StackDeployAdoption:

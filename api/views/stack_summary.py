@@ -22,6 +22,14 @@ Tone = Literal["good", "busy", "warning", "bad", "quiet"]
 WELL = ("running", "completed", "scaled_down")
 """The statuses of apps that are as they should be."""
 _STOPPED = {"scaled_down": "all services are stopped", "partly_stopped": "some services are stopped"}
+_RESERVATIONS = {
+    "deploy_failed": ", but an update has failed",
+    "unreadable": ", but the repository cannot be read",
+    "rolled_back": " after a rollback",
+    "drifted": " with manual changes",
+    "unapplied": ", but some changes are not applied",
+}
+"""By status, the end of the headline of a stack that runs."""
 _MAX_NAMED = 3
 
 
@@ -36,12 +44,14 @@ class StackSummary(Struct, frozen=True, kw_only=True):
         tone: how to show it.
         message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
+        headline: a short sentence for a header, without the reason of a failure and without commands.
     """
 
     status: str
     tone: Tone
     message: str
     entry: str | None = None
+    headline: str = ""
 
 
 class Observed(Struct, frozen=True, kw_only=True):
@@ -61,12 +71,38 @@ def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float)
     if (active := _find_active(entries)) is not None:
         item = describe_entry(state, active, now_s, watch_s)
         verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
-        return _make(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
+        summary = _make(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
+        return replace(summary, headline=_make_sentence(f"{_name_briefly(item)} {verb}"))
     newest = describe_entry(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
     if failed is None and (entry := _find_failed_run(stack, entries)) is not None:
         failed = describe_entry(state, entry, now_s, watch_s)
-    return _add_unapplied(_summarise_settled(state, stack, failed), stack)
+    summary = _add_unapplied(_summarise_settled(state, stack, failed), stack)
+    return replace(summary, headline=_make_sentence(_write_headline(state, stack, summary, failed)))
+
+
+def _write_headline(state: State, stack: Observed, summary: StackSummary, failed: StackHistoryEntry | None) -> str:
+    if failed is not None and summary.entry == failed.id:
+        return f"{_name_briefly(failed)} failed{' and was rolled back' * (failed.status == 'rolled_back')}"
+    if summary.status in _STOPPED:
+        return _STOPPED[summary.status]
+    if unwell := [each for each in stack.services if each.status not in WELL]:
+        if len(unwell) == 1:
+            return f"service {unwell[0].name} {_describe_status(unwell[0].status)}"
+        return f"{len(unwell)} of {len(stack.services)} services are not ready"
+    if stack.status != "running":
+        return "requests to the site are failing or slow" if stack.message else "nothing is deployed yet"
+    current = find_current_deploy(state, stack.name)
+    version = f"deploy {current.number}" if current is not None and current.number else "the stack"
+    return f"{version} is running{_RESERVATIONS.get(summary.status, '')}"
+
+
+def _name_briefly(item: StackHistoryEntry) -> str:
+    return "the build" if item.kind == "build" else f"{item.kind} {item.number}"
+
+
+def _make_sentence(text: str) -> str:
+    return f"{text[0].upper()}{text[1:]}."
 
 
 def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:

@@ -8,11 +8,11 @@ from typing import Any
 import click
 
 from consensus.model.older_messages import read_awaited_decision
+from consensus.model.remedies import suggest_correction
 from hivemind.client import Client
 from hivemind.deploying.connection import Connection
 from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt
-from hivemind.watching.diagnosis import suggest_correction
 from hivemind.watching.polling import Undecided, look_on_events
 
 _PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from consensus.model.remedies import suggest_correction, suggest_remedy
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.errors import ApiError, ClientError, ServerUnreachable
@@ -22,7 +23,7 @@ from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
 from hivemind.watching.app_progress import describe_unserved_domains
 from hivemind.watching.connection import OutputConnection
-from hivemind.watching.diagnosis import explain, suggest_correction, suggest_remedy
+from hivemind.watching.diagnosis import explain
 from hivemind.watching.events import print_event
 
 if TYPE_CHECKING:

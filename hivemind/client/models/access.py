@@ -9,6 +9,14 @@ from typing import Any
 from msgspec import Struct, field
 
 
+class AlertCause(Struct, frozen=True, kw_only=True):
+    """The failed deploy or build from which an alert follows. `entry` is its ID in the stack's history."""
+
+    stack: str
+    entry: str
+    message: str
+
+
 class Alert(Struct, frozen=True, kw_only=True):
     """An alert.
 
@@ -17,6 +25,7 @@ class Alert(Struct, frozen=True, kw_only=True):
         namespace: that of the resource, if it is in one.
         kind: such as ``node-lost``; `subject` is the name of the app, node or backup schedule that it is about.
         title: a few words. `message` has the cause and the next step.
+        cause: the failed deploy or build that it follows from; null for other alerts.
     """
 
     id: str
@@ -31,6 +40,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     acknowledged_by: str | None = None
     acknowledged_at: datetime | None = None
     title: str = ""
+    cause: AlertCause | None = None
 
 
 class PriorityClass(Struct, frozen=True, kw_only=True):

@@ -8,6 +8,8 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from hivemind.client.models.stacks import StackFailureCause
+
 
 class Resources(Struct, frozen=True, kw_only=True):
     """A replica's requests, which the scheduler reserves, and its limits, which the engine enforces.
@@ -526,6 +528,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
         rollback_changes: those of its automatic rollback.
         adoption: null unless it takes over a compose project.
         migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
+        cause: the root cause; null unless it has failed or is being rolled back.
     """
 
     number: int
@@ -546,6 +549,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
     rollback_changes: list[StackDeployChange]
     adoption: StackDeployAdoption | None = None
     migrations: list[StackDeployMigration] = field(default_factory=list)
+    cause: StackFailureCause | None = None
 
 
 class Deployment(Struct, frozen=True, kw_only=True):

@@ -173,12 +173,14 @@ class StackSummary(Struct, frozen=True, kw_only=True):
         tone: how to show it.
         message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
+        headline: a short sentence for a header, without the reason of a failure and without commands.
     """
 
     status: str
     tone: str
     message: str
     entry: str | None = None
+    headline: str = ""
 
 
 class Stack(Struct, frozen=True, kw_only=True):
@@ -231,6 +233,54 @@ class Stack(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
     deploy: int | None = None
     adoption: AdoptionPlan | None = None
+
+
+class StackNextStep(Struct, frozen=True, kw_only=True):
+    """What to do about a failure.
+
+    Attributes:
+        kind: the action that a user interface can offer.
+        text: the advice with CLI commands. `summary` is a sentence without them.
+        engine: the database to add, for `add_database`.
+    """
+
+    kind: str
+    text: str
+    summary: str
+    engine: str | None = None
+
+
+class StackFailureCause(Struct, frozen=True, kw_only=True):
+    """The first failure of a deploy or build.
+
+    Attributes:
+        entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
+        service: null if no service is at fault.
+        message: one sentence. `details` has further facts, such as a failed rollback.
+        logs: the last lines of the container or build; null without the permission `logs:read`.
+        blocked: the services that only waited for `service`.
+        also_failed: the services with a failure of their own.
+        site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
+            later deploy has followed.
+        outcome: the effect on the stack and its site, in words.
+        alerts: the IDs of the raised alerts that follow from this failure.
+    """
+
+    entry: str
+    deploy: int | None
+    run_id: str | None
+    service: str | None
+    stage: str
+    message: str
+    details: str
+    container_id: str | None
+    logs: str | None
+    blocked: list[str]
+    also_failed: list[str]
+    site: str | None
+    outcome: str
+    next_step: StackNextStep
+    alerts: list[str]
 
 
 class StackLayerData(Struct, frozen=True, kw_only=True):
@@ -291,6 +341,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
             Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
+        cause: the root cause if its last deploy or build has failed; null while another one is in progress.
     """
 
     name: str
@@ -317,6 +368,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     unapplied: list[StackUnapplied] = field(default_factory=list)
     manual_changes: list[StackManualChange] = field(default_factory=list)
     data_outside_volumes: list[StackLayerData] | None = None
+    cause: StackFailureCause | None = None
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

@@ -22,4 +22,13 @@ type Alert struct {
 	AcknowledgedAt *time.Time `json:"acknowledged_at"`
 	// Title: a few words. Message has the cause and the next step.
 	Title string `json:"title"`
+	// Cause: the failed deploy or build that it follows from; null for other alerts.
+	Cause *AlertCause `json:"cause"`
+}
+
+// AlertCause is the failed deploy or build from which an alert follows. Entry is its ID in the stack's history.
+type AlertCause struct {
+	Stack   string `json:"stack"`
+	Entry   string `json:"entry"`
+	Message string `json:"message"`
 }

@@ -75,6 +75,8 @@ type StackDeployDetail struct {
 	Adoption *StackDeployAdoption `json:"adoption"`
 	// Migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
 	Migrations []StackDeployMigration `json:"migrations"`
+	// Cause: the root cause; null unless it has failed or is being rolled back.
+	Cause *StackFailureCause `json:"cause"`
 }
 
 // StackDeployService is an app or job that an open deploy waits for. Ready of its Wanted replicas serve or have

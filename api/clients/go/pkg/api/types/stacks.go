@@ -194,6 +194,8 @@ type StackSummary struct {
 	Message string `json:"message"`
 	// Entry: the ID of the history entry that the sentence is about; null if it is about none.
 	Entry string `json:"entry"`
+	// Headline: a short sentence for a header, without the reason of a failure and without commands.
+	Headline string `json:"headline"`
 }
 
 // StackDetail is a stack with its apps, by name.
@@ -231,6 +233,8 @@ type StackDetail struct {
 	// DataOutsideVolumes: the services with a database or uploads in their containers; null if it was not checked. Only
 	// GET /stacks/{stack_name} checks, and only stacks without a compose file.
 	DataOutsideVolumes []StackLayerData `json:"data_outside_volumes"`
+	// Cause: the root cause if its last deploy or build has failed; null while another one is in progress.
+	Cause *StackFailureCause `json:"cause"`
 }
 
 // StackUnapplied is part of what GET /stacks/{stack_name} returns. Something that a user has asked for, and that the
@@ -267,6 +271,46 @@ type StackLayerData struct {
 	Paths []string `json:"paths"`
 	// Message: the warning, with the commands that keep the data.
 	Message string `json:"message"`
+}
+
+// StackFailureCause is the first failure of a deploy or build.
+type StackFailureCause struct {
+	// Entry: the ID of its history entry. Deploy is null for a build that has submitted no deploy.
+	Entry  string `json:"entry"`
+	Deploy *int   `json:"deploy"`
+	RunID  string `json:"run_id"`
+	// Service: null if no service is at fault.
+	Service string `json:"service"`
+	Stage   string `json:"stage"`
+	// Message: one sentence. Details has further facts, such as a failed rollback.
+	Message     string `json:"message"`
+	Details     string `json:"details"`
+	ContainerID string `json:"container_id"`
+	// Logs: the last lines of the container or build; null without the permission logs:read.
+	Logs string `json:"logs"`
+	// Blocked: the services that only waited for Service.
+	Blocked []string `json:"blocked"`
+	// AlsoFailed: the services with a failure of their own.
+	AlsoFailed []string `json:"also_failed"`
+	// Site: whether the domains and published ports are served now; none if the stack has none. It is null if a later
+	// deploy has followed.
+	Site string `json:"site"`
+	// Outcome: the effect on the stack and its site, in words.
+	Outcome  string        `json:"outcome"`
+	NextStep StackNextStep `json:"next_step"`
+	// Alerts: the IDs of the raised alerts that follow from this failure.
+	Alerts []string `json:"alerts"`
+}
+
+// StackNextStep is part of what GET /stacks/{stack_name} returns. What to do about a failure.
+type StackNextStep struct {
+	// Kind: the action that a user interface can offer.
+	Kind string `json:"kind"`
+	// Text: the advice with CLI commands. Summary is a sentence without them.
+	Text    string `json:"text"`
+	Summary string `json:"summary"`
+	// Engine: the database to add, for add_database.
+	Engine string `json:"engine"`
 }
 
 // ComposeFiles is a compose file as it is written.

@@ -1,0 +1,273 @@
+"""The root cause of a failed deploy or build, its effect on the site, and the next step."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.domain import count_serving
+from consensus.model.alert import Alert, AlertKind
+from consensus.model.database_logins import name_reference
+from consensus.model.missing_database import (
+    URL_ENGINES,
+    advise_database,
+    advise_plain_connection,
+    list_logged_variables,
+)
+from consensus.model.namespace import short
+from consensus.model.remedies import suggest_correction, suggest_remedy
+from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.queries.domain_health import list_lasting_troubles
+from consensus.queries.root_causes import (
+    UNSUCCESSFUL,
+    RootCause,
+    Stage,
+    explain_entry,
+    find_unresolved_failure,
+    list_following_alerts,
+)
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_history import Entry
+from consensus.queries.unserved_domains import name_deploy_command
+from consensus.store import lookups
+from consensus.store.state import State
+from consensus.store.tables import find_resource_namespace, list_keys
+
+Site = Literal["serving", "degraded", "down", "none"]
+StepKind = Literal[
+    "add_database",
+    "edit_variables",
+    "edit_service",
+    "edit_source",
+    "registry_login",
+    "view_nodes",
+    "view_logs",
+    "roll_back",
+    "roll_back_with_data",
+    "deploy",
+]
+_SITES: dict[Site | None, str] = {
+    "serving": "The site is serving.",
+    "degraded": "The site is partly down.",
+    "down": "The site is down.",
+}
+_STEPS: dict[Stage, tuple[StepKind, str]] = {
+    "clone": ("edit_source", "Check the repository's URL, branch and credentials."),
+    "test": ("view_logs", "Fix the step that failed, and push again."),
+    "build": ("view_logs", "Fix the build, and push again."),
+    "config": ("view_logs", "Correct the stack's files or settings, and deploy again."),
+    "pull": ("registry_login", "Correct the image's name, or log in to its registry."),
+    "placement": ("view_nodes", "Lower the service's requirements, or add a node."),
+    "migration": ("edit_variables", "Correct the variable, config file or command, and deploy again."),
+    "start": ("edit_variables", "Correct the variable, config file or command, and deploy again."),
+    "health_check": ("edit_service", "Check the service's port and health check, and deploy again."),
+    "cancelled": ("deploy", "Deploy again when you are ready."),
+    "deploy": ("deploy", "Fix the cause, and deploy again."),
+}
+_CONSEQUENCES = (
+    AlertKind.APP_FAILING,
+    AlertKind.ROLLOUT_FAILED,
+    AlertKind.SITE_FAILING,
+    AlertKind.JOB_FAILED,
+    AlertKind.PIPELINE_FAILED,
+)
+
+
+class StackNextStep(Struct, frozen=True, kw_only=True):
+    """What to do about a failure.
+
+    Attributes:
+        kind: the action that a user interface can offer.
+        text: the advice with CLI commands. `summary` is a sentence without them.
+        engine: the database to add, for `add_database`.
+    """
+
+    kind: StepKind
+    text: str
+    summary: str
+    engine: str | None = None
+
+
+class StackFailureCause(Struct, frozen=True, kw_only=True):
+    """The first failure of a deploy or build.
+
+    Attributes:
+        entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
+        service: null if no service is at fault.
+        message: one sentence. `details` has further facts, such as a failed rollback.
+        logs: the last lines of the container or build; null without the permission `logs:read`.
+        blocked: the services that only waited for `service`.
+        also_failed: the services with a failure of their own.
+        site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
+            later deploy has followed.
+        outcome: the effect on the stack and its site, in words.
+        alerts: the IDs of the raised alerts that follow from this failure.
+    """
+
+    entry: str
+    deploy: int | None
+    run_id: str | None
+    service: str | None
+    stage: Stage
+    message: str
+    details: str
+    container_id: str | None
+    logs: str | None
+    blocked: list[str]
+    also_failed: list[str]
+    site: Site | None
+    outcome: str
+    next_step: StackNextStep
+    alerts: list[str]
+
+
+class AlertCause(Struct, frozen=True, kw_only=True):
+    """The failed deploy or build from which an alert follows. `entry` is its ID in the stack's history."""
+
+    stack: str
+    entry: str
+    message: str
+
+
+def describe_stack_cause(state: State, stack: str, *, shows_logs: bool) -> StackFailureCause | None:
+    """Return the cause of the stack's unresolved failure; None if it has none."""
+    entry = find_unresolved_failure(state, stack)
+    return None if entry is None else _describe(state, stack, entry, is_unresolved=True, shows_logs=shows_logs)
+
+
+def describe_deploy_cause(state: State, row: StackDeploy, *, shows_logs: bool) -> StackFailureCause | None:
+    """Return the cause of a deploy's failure; None if it has not failed."""
+    if row.status not in UNSUCCESSFUL:
+        return None
+    entry = find_unresolved_failure(state, row.stack)
+    if entry is not None and entry.row is row:
+        return _describe(state, row.stack, entry, is_unresolved=True, shows_logs=shows_logs)
+    return _describe(state, row.stack, Entry((row.number, 0), row), is_unresolved=False, shows_logs=shows_logs)
+
+
+def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
+    """Return the failed deploy or build that an alert only repeats; None for other alerts."""
+    stack = find_resource_namespace(state, alert.resource) if alert.topic[0] in _CONSEQUENCES else None
+    entry = None if stack is None else find_unresolved_failure(state, stack)
+    cause = None if entry is None else explain_entry(state, entry)
+    if stack is None or entry is None or cause is None or alert.id not in list_following_alerts(state, entry, cause):
+        return None
+    subject = f"deploy {entry.number}" if isinstance(entry.row, StackDeploy) else "the build"
+    return AlertCause(stack=stack, entry=entry.number or "", message=f"{subject} failed: {cause.message}")
+
+
+def _describe(
+    state: State, stack: str, entry: Entry, *, is_unresolved: bool, shows_logs: bool
+) -> StackFailureCause | None:
+    if (cause := explain_entry(state, entry)) is None:
+        return None
+    row = entry.row if isinstance(entry.row, StackDeploy) else None
+    site = _observe_site(state, stack) if is_unresolved else None
+    return StackFailureCause(
+        entry=entry.number or "",
+        deploy=None if row is None else row.number,
+        run_id=entry.run.id if entry.run is not None else (row and row.source.run_id) or None,
+        service=cause.service or None,
+        stage=cause.stage,
+        message=cause.message,
+        details=cause.details,
+        container_id=None if cause.replica is None else cause.replica.container_id,
+        logs="".join(f"{line}\n" for line in cause.last_lines) if shows_logs else None,
+        blocked=list(cause.blocked),
+        also_failed=list(cause.also_failed),
+        site=site,
+        outcome=" ".join(filter(None, (_describe_effect(row), _SITES.get(site)))),
+        next_step=_choose_step(state, stack, row, cause, shows_logs=shows_logs),
+        alerts=list_following_alerts(state, entry, cause) if is_unresolved else [],
+    )
+
+
+def _describe_effect(row: StackDeploy | None) -> str:
+    if row is None:
+        return "Nothing was deployed."
+    target = "the previous deploy" if row.adoption is None else "the compose project"
+    effects = {StackDeployStatus.ROLLED_BACK: "Rolled back", StackDeployStatus.ROLLING_BACK: "Rolling back"}
+    return f"{effects[row.status]} to {target}." if row.status in effects else ""
+
+
+def _observe_site(state: State, stack: str) -> Site:
+    """Return whether the stack's domains are served, or its published ports if it has no domain."""
+    apps = [state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack)]
+    routes = ((app, route) for app in apps for route in app.spec.routes if route.redirect is None)
+    served = [count_serving(state, app, route) > 0 for app, route in routes] or [
+        any(map(state.serves, state.list_app_tasks(app.name)))
+        for app in apps
+        if any(app.spec.published_container_ports.values())
+    ]
+    if not any(served):
+        return "down" if served else "none"
+    has_trouble = any(any(list_lasting_troubles(state, app.name)) for app in apps)
+    return "serving" if all(served) and not has_trouble else "degraded"
+
+
+def _choose_step(
+    state: State, stack: str, row: StackDeploy | None, cause: RootCause, *, shows_logs: bool
+) -> StackNextStep:
+    kind, summary = _STEPS[cause.stage]
+    text = summary[0].lower() + summary[1:-1]
+    if row is None:
+        return StackNextStep(
+            kind=kind, text=f"{text}; {name_deploy_command(state, stack)} retries this commit", summary=summary
+        )
+    is_lasting = row.status is StackDeployStatus.FAILED and row.adoption is None
+    if is_lasting and row.failures and (row.rollback_changes or row.source.kind == "rollback"):
+        return _advise_after_rollback(stack, cause)
+    if shows_logs and cause.failure is not None and (step := advise_from_logs(state, stack, cause.failure)):
+        return step
+    if cause.failure is not None:
+        output = "\n".join(cause.last_lines) if shows_logs else ""
+        # A rollback has removed the containers that the remedies refer to.
+        is_gone = not is_lasting or cause.failure.deployment_id
+        remedy = "" if is_gone else suggest_remedy(f"{cause.service} -n {stack}", cause.reason, output)
+        text = remedy or suggest_correction(cause.reason)
+    if cause.advice:
+        summary = "Roll back to the previous version, or fix the cause and deploy again."
+        return StackNextStep(kind="roll_back", text=f"{text}; {cause.advice}", summary=summary)
+    if "out of memory" in cause.reason:
+        kind, summary = "edit_service", "Raise the service's memory limit."
+    return StackNextStep(kind=kind, text=text, summary=summary)
+
+
+def _advise_after_rollback(stack: str, cause: RootCause) -> StackNextStep:
+    """The previous version has failed, too, probably because the new one has migrated the data."""
+    if "--with-data" in cause.advice:
+        summary = "If the data was migrated, roll back with the data. Otherwise, fix the cause and deploy again."
+        return StackNextStep(kind="roll_back_with_data", text=cause.advice, summary=summary)
+    text = cause.advice or (
+        f"if the data was migrated, run `hivemind stack rollback {stack} --with-data`, which needs a snapshot or"
+        " a backup. Otherwise, fix the cause and deploy again."
+    )
+    summary = "Fix the cause and deploy again. If the data was migrated, restore it first."
+    return StackNextStep(kind="deploy", text=text, summary=summary)
+
+
+def advise_from_logs(state: State, stack: str, failure: DeployFailure) -> StackNextStep | None:
+    """Return the next step if the logs show that a service lacks a database, or cannot connect to an added one."""
+    for replica in failure.replicas:
+        # The replica may be that of a migration for which the failed service waits. Its row may be gone.
+        task = state.tasks.get(replica.container_id)
+        name = failure.name if task is None or task.run else short(task.app)
+        row = find_row(state, "apps", stack, name) or find_row(state, "jobs", stack, name)
+        if row is None:
+            continue
+        given = {*row.spec.env, *(mount.env for mount in (*row.spec.secrets, *row.spec.configs))}
+        has_added = any(mount.env and mount.env.startswith(name_reference("")) for mount in row.spec.secrets)
+        if has_added and (advice := advise_plain_connection(name, replica.last_lines)):
+            return StackNextStep(kind="edit_variables", text=advice, summary=f"{advice}.")
+        for variable in list_logged_variables(replica.last_lines):
+            # A stack with a server of its own needs only the variable.
+            apps = (state.apps[key] for key in list_keys(state, "apps", stack))
+            if variable not in given and not any(URL_ENGINES[variable] in app.spec.image for app in apps):
+                return StackNextStep(
+                    kind="add_database",
+                    text=f"{name} has no {variable}; {advise_database(stack, variable)}",
+                    summary=f"{name} has no {variable}. Add a database.",
+                    engine=URL_ENGINES[variable],
+                )
+    return None

@@ -1,0 +1,59 @@
+"""The API names the first failure of a deploy once, and what follows from it."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from tests.sim.deploys.world import AFTER_MIGRATION, route, service
+
+
+def make_stack(version: int, migration: str, workers: int = 1) -> dict[str, object]:
+    waiting = {f"job{i}": service(version, **AFTER_MIGRATION) for i in range(workers)}
+    return {**waiting, "migrate": service(version, migration), "web": service(version, **AFTER_MIGRATION, **route())}
+
+
+@pytest.mark.parametrize("workers", [1, 7])
+@pytest.mark.parametrize("is_first", [True, False])
+async def test_services_that_wait_for_a_failed_migration_are_blocked(clock, world, workers, is_first):
+    if not is_first:
+        await world.deploy(make_stack(1, "migrate-5", workers))
+    result = await world.deploy(make_stack(2, "fail-5", workers))
+    await trio.sleep(30)
+    stack, alerts = await world.admin.get("/stacks/shop"), (await world.admin.get("/alerts"))["alerts"]
+    cause = stack["cause"]
+    assert cause == (await world.get(result["number"]))["cause"]
+    assert (cause["service"], cause["stage"]) == ("migrate", "migration")
+    assert (cause["message"], cause["details"]) == ("the migration migrate failed: exited with code 3", "")
+    assert cause["logs"] == "last words of migrate\n"
+    assert (cause["blocked"], cause["also_failed"]) == ([*(f"job{i}" for i in range(workers)), "web"], [])
+    assert cause["site"] == ("down" if is_first else "serving")
+    assert stack["summary"]["headline"] == ("Deploy 1 failed." if is_first else "Deploy 2 failed and was rolled back.")
+    assert alerts
+    assert cause["alerts"] == sorted(each["id"] for each in alerts)
+    assert {each["cause"]["entry"] for each in alerts} == {cause["entry"]}
+
+
+@pytest.mark.parametrize(
+    ("image", "stage", "kind"), [("broken", "start", "edit_variables"), ("unhealthy", "health_check", "edit_service")]
+)
+async def test_a_later_success_resolves_the_cause(clock, world, image, stage, kind):
+    await world.deploy({"web": service(1, **route())})
+    cause = (await world.deploy({"web": service(2, image, **route())}))["cause"]
+    assert (cause["stage"], cause["next_step"]["kind"]) == (stage, kind)
+    assert cause["outcome"] == "Rolled back to the previous deploy. The site is serving."
+    assert (await world.deploy({"web": service(3, **route())}))["cause"] is None
+    stack, old = await world.admin.get("/stacks/shop"), (await world.get(2))["cause"]
+    assert (stack["cause"], stack["summary"]["headline"]) == (None, "Deploy 3 is running.")
+    assert (old["message"], old["site"], old["alerts"]) == (cause["message"], None, [])
+
+
+async def test_a_failed_rollback_keeps_the_first_failure_as_the_cause(clock, world):
+    more = {"deploy": {"update_config": {"order": "stop-first"}}, **route()}
+    await world.deploy({"web": service(1, **more)})
+    world.also_broken.add("1")
+    cause = (await world.deploy({"web": service(2, "broken", **more)}))["cause"]
+    assert (cause["message"], cause["site"]) == ("web failed to start: exited with code 1", "down")
+    assert "the previous version does not start either" in cause["details"]
+    assert "`hivemind" not in cause["details"] + cause["next_step"]["summary"]
+    assert "`hivemind rollback shop --stack --to 1`" in cause["next_step"]["text"]
