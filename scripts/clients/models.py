@@ -34,6 +34,8 @@ _TITLES: Mapping[str, str] = {
     "observability": "Exports to other systems, and receivers of alerts.",
     "nodes": "Nodes, services, volumes, network policies, and the health of all.",
 }
+_HOMES: Mapping[str, str] = {"StackFailureCause": "apps", "StackNextStep": "apps"}
+"""The modules of new classes that would cause a circular import in the module of their noun."""
 _INIT = '''"""The answers of the API as frozen values. Fields that only newer servers have are ignored.
 
 Times are datetimes in UTC, sizes are bytes, `cpu` is cores and `cpu_usage` is percent, unless a name says otherwise.
@@ -85,7 +87,7 @@ def _models(types: Mapping[str, ClientType]) -> dict[str, Model]:
         if name in models or name in PAGE:
             continue
         kind = types[name]
-        new = PythonClass(modules.get(kind.noun, FILES.get(kind.noun, kind.noun)), "Struct", {})
+        new = PythonClass(_HOMES.get(name) or modules.get(kind.noun, FILES.get(kind.noun, kind.noun)), "Struct", {})
         models[name] = _model(kind, published.get(name, new), types, is_new=name not in published)
         wanted += sorted(models[name].needs)
     return models

@@ -8,8 +8,6 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hivemind.client.models.stacks import StackFailureCause
-
 
 class Resources(Struct, frozen=True, kw_only=True):
     """A replica's requests, which the scheduler reserves, and its limits, which the engine enforces.
@@ -405,6 +403,54 @@ class Scaled(Struct, frozen=True, kw_only=True):
     previous_replicas: int
     new_replicas: int
     message: str
+
+
+class StackNextStep(Struct, frozen=True, kw_only=True):
+    """What to do about a failure.
+
+    Attributes:
+        kind: the action that a user interface can offer.
+        text: the advice with CLI commands. `summary` is a sentence without them.
+        engine: the database to add, for `add_database`.
+    """
+
+    kind: str
+    text: str
+    summary: str
+    engine: str | None = None
+
+
+class StackFailureCause(Struct, frozen=True, kw_only=True):
+    """The first failure of a deploy or build.
+
+    Attributes:
+        entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
+        service: null if no service is at fault.
+        message: one sentence. `details` has further facts, such as a failed rollback.
+        logs: the last lines of the container or build; null without the permission `logs:read`.
+        blocked: the services that only waited for `service`.
+        also_failed: the services with a failure of their own.
+        site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
+            later deploy has followed.
+        outcome: the effect on the stack and its site, in words.
+        alerts: the IDs of the raised alerts that follow from this failure.
+    """
+
+    entry: str
+    deploy: int | None
+    run_id: str | None
+    service: str | None
+    stage: str
+    message: str
+    details: str
+    container_id: str | None
+    logs: str | None
+    blocked: list[str]
+    also_failed: list[str]
+    site: str | None
+    outcome: str
+    next_step: StackNextStep
+    alerts: list[str]
 
 
 class StackDeployChange(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hivemind.client.models.apps import App, Durability
+from hivemind.client.models.apps import App, Durability, StackFailureCause
 from hivemind.client.models.jobs import Job
 
 
@@ -233,54 +233,6 @@ class Stack(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
     deploy: int | None = None
     adoption: AdoptionPlan | None = None
-
-
-class StackNextStep(Struct, frozen=True, kw_only=True):
-    """What to do about a failure.
-
-    Attributes:
-        kind: the action that a user interface can offer.
-        text: the advice with CLI commands. `summary` is a sentence without them.
-        engine: the database to add, for `add_database`.
-    """
-
-    kind: str
-    text: str
-    summary: str
-    engine: str | None = None
-
-
-class StackFailureCause(Struct, frozen=True, kw_only=True):
-    """The first failure of a deploy or build.
-
-    Attributes:
-        entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
-        service: null if no service is at fault.
-        message: one sentence. `details` has further facts, such as a failed rollback.
-        logs: the last lines of the container or build; null without the permission `logs:read`.
-        blocked: the services that only waited for `service`.
-        also_failed: the services with a failure of their own.
-        site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
-            later deploy has followed.
-        outcome: the effect on the stack and its site, in words.
-        alerts: the IDs of the raised alerts that follow from this failure.
-    """
-
-    entry: str
-    deploy: int | None
-    run_id: str | None
-    service: str | None
-    stage: str
-    message: str
-    details: str
-    container_id: str | None
-    logs: str | None
-    blocked: list[str]
-    also_failed: list[str]
-    site: str | None
-    outcome: str
-    next_step: StackNextStep
-    alerts: list[str]
 
 
 class StackLayerData(Struct, frozen=True, kw_only=True):
