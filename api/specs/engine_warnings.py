@@ -15,13 +15,15 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.domains import get_domain_ports
+from consensus.queries.runnable_images import explain_unrunnable_image
 
 
 def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
     """Return the warnings about `spec` on the present nodes."""
     ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
     of_ports = [*warn_of_domain_ports(call, [spec]), *warn_of_host_mode(call.state, [spec])]
-    return [*_warn_of_stored_variables(call, spec), *ignored, *of_ports]
+    of_image = filter(None, [explain_unrunnable_image(call.state, spec)])
+    return [*of_image, *_warn_of_stored_variables(call, spec), *ignored, *of_ports]
 
 
 def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:

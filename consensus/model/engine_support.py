@@ -32,6 +32,18 @@ def process_ignores(spec: WorkloadSpec) -> tuple[str, ...]:
     return tuple(_without_effect(spec))
 
 
+def explain_process_image(spec: WorkloadSpec) -> str:
+    """Return why the process engine cannot run an image of `spec`, and what to do; "" if it can run all of them."""
+    containers: tuple[WorkloadSpec | SideContainer, ...] = (spec, *spec.init_containers, *spec.sidecars)
+    image = next((each.image for each in containers if _needs_image(each)), None)
+    if image is None:
+        return ""
+    return (
+        f"the process engine cannot run the image {image}, and no node has Docker or Podman:"
+        f" start a node with one of them, or use {WHOAMI_IMAGE} or a `command` of this machine"
+    )
+
+
 def is_builtin(image: str) -> bool:
     """True for `hivemind/whoami`, with or without a tag, a digest or the prefix `docker.io/`."""
     return image.removeprefix("docker.io/").partition(":")[0].partition("@")[0] == WHOAMI_IMAGE

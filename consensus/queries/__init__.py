@@ -62,6 +62,7 @@ unserved_domains.py  the saved domains of a stack that nothing serves
 stack_property.py   the objects that are deleted with a stack
 stack_state.py      the current deploy of a stack; inferred_state.py: the same below feature level 7
 stack_rendering.py  the stored source of a stack, and what its services lack of its settings
+runnable_images.py  images that no node's engine can run
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
 stranded.py         tasks whose data is on a node that cannot run them, and the remedies
 recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses

@@ -28,6 +28,7 @@ from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.migrations import find_lost_node
 from consensus.queries.progress import find_serving_since_s
+from consensus.queries.runnable_images import explain_unrunnable_image
 from consensus.queries.stack_deploys import find_checkpoint, find_row, is_down, is_migration, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
@@ -152,6 +153,8 @@ def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App,
         return replace(seen, state="ready", message="running")
     if ended := app.spec.replicas and find_failed_dependency(state, app.name, app.revision):
         return replace(seen, state="failed", message=describe_failed_dependency(ended), culprits=(ended,))
+    if why := app.spec.replicas and not working and explain_unrunnable_image(state, app.spec):
+        return replace(seen, state="failed", message=why)
     if lost := [task for task in replicas if _is_lost(task, app.spec, clock, migrates=migrates)]:
         return replace(seen, state="failed", message=_explain(lost), culprits=tuple(lost))
     # A lost node never confirms that its containers have stopped.

@@ -164,6 +164,28 @@ async def test_what_an_engine_ignores_is_named(admin: Any, world: Any) -> None:
     assert answer["warnings"] == ["cpuset has no effect on nodes with the process engine"]
 
 
+@pytest.mark.parametrize(
+    ("engine", "service", "fails"),
+    [
+        ("process", {"image": "nginx:1"}, True),
+        ("process", {"image": "nginx:1", "command": ["sleep", "9"]}, False),
+        ("process", {"image": "hivemind/whoami"}, False),
+        ("docker", {"image": "nginx:1"}, False),
+    ],
+)
+async def test_an_image_that_no_node_can_run_is_explained_at_once(
+    admin: Any, world: Any, engine: str, service: dict[str, Any], fails: bool
+) -> None:
+    facts = replace(world.fsm.state.nodes["node-1"].facts, engine=engine)
+    await world.propose(ReportFacts(node_id="node-1", boot_id="b1", facts=facts))
+    reason = "the process engine cannot run the image nginx:1"
+    await admin.send("PUT", "/stacks/demo", {"compose": {"services": {"web": service}}})
+    (web,) = (await admin.get("/stacks/demo/deploys/1"))["services"]
+    assert (web["state"] == "failed", reason in web["message"]) == (fails, fails)
+    _, response = await admin.send("POST", "/deploy", {"name": "alone", **service})
+    assert any(reason in text for text in response.get("warnings", ())) == fails
+
+
 async def test_what_is_ignored_is_named(admin: Any) -> None:
     networks = {"front": {"ipv4_address": "172.20.0.2"}}
     project = with_service("new", image="x", cpu_count=2, networks=networks, container_name="-")

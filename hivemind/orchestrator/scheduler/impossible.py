@@ -6,6 +6,7 @@ from consensus.model.app import App
 from consensus.model.node import NodeStatus
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
+from consensus.queries.runnable_images import explain_unrunnable_image
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved
 from hivemind.orchestrator.scheduler.demand import Demand
@@ -22,7 +23,9 @@ from hivemind.orchestrator.scheduler.filters import (
 
 
 def why_impossible(state: State, app: App, revision: int) -> str:
-    """The message of a pending task of `revision`; "" if an empty node could run it, or if there are no nodes yet."""
+    """Why no node can run a task of `revision`; "" if an empty node could run it, or if there are no nodes yet."""
+    if why := explain_unrunnable_image(state, state.specs[app.name, revision]):
+        return why
     demand = Demand.of(state.specs[app.name, revision], frozenset(), architecture=app.architectures.get(revision, ""))
     filters: list[Filter] = [
         LargeEnough(demand.cpu_limit, demand.memory_limit_bytes),
