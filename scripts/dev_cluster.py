@@ -7,6 +7,7 @@ machines.
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import secrets
 import select
@@ -39,6 +40,10 @@ STOP_TIMEOUT_S = 15.0
 WATCH_S = 0.5
 LOG_LINES = 20
 SYSTEM_ENGINE = "unix:///var/run/docker.sock"
+DEMO_FILE = Path(__file__).with_name("demo") / "compose.yaml"
+DEMO_STACK = "demo"
+DEMO_PORT = 8080
+DEMO_NODES = 3
 
 
 class DevError(RuntimeError):
@@ -54,6 +59,7 @@ class Settings:
     docker_host: str
     network: str
     hivemind: str
+    demo: bool
 
 
 class Daemon:
@@ -130,8 +136,9 @@ class DevCluster:
 
         With an existing data-dir all nodes start at once, because a single one would wait for the others.
         """
+        ports = (API_PORT, PEER_PORT, DEMO_PORT) if self.settings.demo else (API_PORT, PEER_PORT)
         for daemon in self.daemons:
-            for port in (API_PORT, PEER_PORT):
+            for port in ports:
                 if not is_free(daemon.address, port):
                     raise DevError(f"{daemon.address}:{port} is in use; stop what listens there (another scripts/dev?)")
         self.settings.data_dir.mkdir(parents=True, exist_ok=True)
@@ -146,6 +153,10 @@ class DevCluster:
         for joiner in joiners:
             self._start(joiner, "--join", f"{founder.address}:{PEER_PORT}", "--token-file", str(token_file))
         self._wait_ready(len(self.daemons))
+
+    def deploy_demo(self) -> None:
+        """Deploys the demo stack, and waits until it serves. Raises DevError."""
+        self._client("stack", "deploy", "--file", str(DEMO_FILE))
 
     def watch(self) -> None:
         """Reports daemons that end, and restarts them when the user presses Enter. Never returns."""
@@ -189,23 +200,57 @@ class DevCluster:
         for daemon in self.daemons:
             pid = daemon.process.pid if daemon.process else 0
             lines.append(f"  {daemon.name}  {daemon.url}  pid {pid}  log {daemon.log}")
-        hivemind = _for_typing(self.settings.hivemind)
-        if self.settings.runtime == "docker":
-            deploy = "--image nginx:alpine --replicas 3 --port 8080:80"
-        else:
-            deploy = "--image hivemind/whoami --replicas 3 --port 8080:80"
-        lines += [
-            "",
-            f"  admin user: admin   password: {self.password}",
-            "",
-            "Try:",
-            f"  {hivemind} login --server {self.daemons[0].url} --username admin --password {self.password}",
-            f"  {hivemind} app deploy --name web {deploy}",
-            f"  {hivemind} events -f",
-            "",
-            "If a node ends (try kill -9), you can restart it here. Ctrl-C stops the cluster.",
-        ]
+        lines += ["", *(self._describe_demo() if self.settings.demo else self._describe_empty()), ""]
+        if self.settings.runtime == "process":
+            lines.append(
+                "Without Docker, the only image is hivemind/whoami. `./scripts/dev --runtime docker` runs any."
+            )
+        lines.append("If a node ends, you can restart it here. Ctrl-C stops the cluster.")
         return "\n".join(lines)
+
+    def _describe_empty(self) -> list[str]:
+        first = self.daemons[0]
+        if self.settings.runtime == "docker":
+            deploy = "stack deploy --file path/to/compose.yaml"
+        else:
+            deploy = f"stack deploy --file {shlex.quote(_for_typing(str(DEMO_FILE)))}"
+        commands = (self._make_login(first), deploy, "status")
+        return [self._describe_dashboard(first), "", "Try:", *(f"  {self._program} {each}" for each in commands)]
+
+    def _describe_demo(self) -> list[str]:
+        """The demo's URLs and tour. They name a follower, so they keep working after the leader is killed."""
+        name = json.loads(self._client("cluster", "status", "-o", "json"))["leader"]
+        leader = next((daemon for daemon in self.daemons if daemon.name == name), None)
+        if leader is None or leader.process is None:
+            raise DevError("the cluster has lost its leader")
+        follower, hivemind = next(daemon for daemon in self.daemons if daemon is not leader), self._program
+        return [
+            f"  Site:       http://{follower.address}:{DEMO_PORT}/  (reload it: three replicas take turns)",
+            self._describe_dashboard(follower),
+            "",
+            "Take the tour in a second terminal:",
+            f"  # 1. Call the REST API at {follower.name}, a follower.",
+            f"  {hivemind} {self._make_login(follower)}",
+            f"  {hivemind} api /stacks",
+            "  # 2. Follow the event stream, in a third terminal.",
+            f"  {hivemind} events --follow",
+            f"  # 3. Kill the leader, {leader.name}. The others elect a new one, and take over its replica.",
+            f"  kill -9 {leader.process.pid}",
+            "  # 4. Change a variable, and reload the site.",
+            f"  {hivemind} env set -n {DEMO_STACK} GREETING=Bonjour",
+            "  # 5. Roll back.",
+            f"  {hivemind} rollback {DEMO_STACK}",
+        ]
+
+    def _describe_dashboard(self, daemon: Daemon) -> str:
+        return f"  Dashboard:  {daemon.url}/  user: admin   password: {self.password}"
+
+    def _make_login(self, daemon: Daemon) -> str:
+        return f"login --server {daemon.url} --username admin --password {shlex.quote(self.password)}"
+
+    @property
+    def _program(self) -> str:
+        return shlex.quote(_for_typing(self.settings.hivemind))
 
     def _start(self, daemon: Daemon, *options: str) -> None:
         argv = [self.settings.hivemind, "daemon", "--name", daemon.name]
@@ -317,6 +362,7 @@ def say(message: str) -> None:
 def parse(arguments: Sequence[str]) -> Settings:
     """Parses the command line. Without --runtime, selects docker if an engine answers, else process."""
     parser = argparse.ArgumentParser(prog="scripts/dev", description="A Hivemind cluster on this machine.")
+    parser.add_argument("--demo", action="store_true", help="deploy an example stack, and print a tour")
     parser.add_argument("--nodes", type=int, default=3, choices=range(1, MAX_NODES + 1), metavar="N")
     parser.add_argument("--runtime", choices=["docker", "process"], help="default: docker if an engine answers")
     parser.add_argument("--data-dir", type=Path, help="default: a temporary one, removed at the end")
@@ -325,6 +371,12 @@ def parse(arguments: Sequence[str]) -> Settings:
     program = str(Path(sys.executable).with_name("hivemind"))
     parser.add_argument("--hivemind", default=program, help="the hivemind program to run")
     options = parser.parse_args(arguments)
+    if options.demo:
+        if options.runtime == "docker":
+            parser.error("--demo uses an image of the process engine: omit --runtime docker")
+        if options.nodes < DEMO_NODES:
+            parser.error(f"--demo needs at least {DEMO_NODES} nodes, because its tour kills the leader")
+        options.runtime = "process"
     docker_host = os.environ.get("DOCKER_HOST") or SYSTEM_ENGINE
     runtime: str = options.runtime or ("docker" if EngineApi(docker_host).answers() else "process")
     if options.runtime == "docker" and not EngineApi(docker_host).answers():
@@ -337,6 +389,7 @@ def parse(arguments: Sequence[str]) -> Settings:
         docker_host=docker_host,
         network=options.network,
         hivemind=options.hivemind,
+        demo=options.demo,
     )
 
 
@@ -368,6 +421,9 @@ def main(arguments: Sequence[str]) -> int:
     try:
         say(f"starting {settings.nodes} nodes with the {settings.runtime} engine in {settings.data_dir}")
         cluster.start()
+        if settings.demo:
+            say(f"deploying {_for_typing(str(DEMO_FILE))}")
+            cluster.deploy_demo()
         say(cluster.describe())
         cluster.watch()
     except KeyboardInterrupt:

@@ -160,6 +160,13 @@ def test_a_daemon_that_ends_early_is_quoted_and_the_rest_is_stopped(dev: Callabl
     assert not list(tmp_path.glob("hivemind-dev-*"))
 
 
+@pytest.mark.parametrize("options", [("--nodes", "1"), ("--runtime", "docker")])
+def test_the_demo_refuses_a_cluster_that_cannot_run_it(dev: Callable[..., DevRun], options: tuple[str, ...]) -> None:
+    run = dev("--demo", *options)
+    assert run.process.wait(60) == 2
+    assert "error: --demo" in run.output
+
+
 def test_a_taken_port_is_named(dev: Callable[..., DevRun], network: str) -> None:
     with socket.create_server((f"{network}.2", 7946)):
         run = dev()

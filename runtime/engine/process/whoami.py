@@ -1,7 +1,7 @@
 """The program of the built-in image `hivemind/whoami`: a small HTTP server for first steps. Standard library only.
 
-It answers every path with its name, its address and the client's, and `/health` with `ok`. It listens at
-HIVEMIND_ADDRESS, port PORT.
+It responds to every path with its name, its address, the client's address and GREETING if that is set, and to `/health`
+with `ok`. It listens at HIVEMIND_ADDRESS, port PORT.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ class Whoami(BaseHTTPRequestHandler):
             "path": self.path,
             "client": self.client_address[0],
         }
+        if greeting := os.environ.get("GREETING"):
+            lines = {"greeting": greeting, **lines}
         self.answer("".join(f"{name}: {value}\n" for name, value in lines.items()))
 
     def do_HEAD(self) -> None:
