@@ -101,7 +101,7 @@ def format_yaml(data: Any) -> str:
 def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], headers: bool, wide: bool) -> None:
     if len({row.get("namespace") for row in rows} - {None}) > 1:
         columns = {"NAMESPACE": "namespace", **columns}
-    cells = [list(columns), *([format_cell(get_field(row, path)) for path in columns.values()] for row in rows)]
+    cells = [list(columns), *([_format_field(row, path) for path in columns.values()] for row in rows)]
     width = None if wide else _get_width()
     if width is not None:
         now_s = time.time()
@@ -159,7 +159,7 @@ def _format_detail(name: str, value: Any, room: int | None) -> str:
             return escape_controls(shlex.join(map(str, value)))
         if not all(isinstance(item, str) and _WORD.fullmatch(item) for item in value):
             return escape_controls(format_yaml(value).strip())
-    return format_cell(format_with_unit(name, value))
+    return format_status(value) if name == "status" else format_cell(format_with_unit(name, value))
 
 
 def _is_plain(value: Any) -> bool:
@@ -189,6 +189,16 @@ def get_field(row: Mapping[str, Any], path: str) -> Any:
             return len(value)
         value = value.get(part) if isinstance(value, Mapping) else None
     return value
+
+
+def _format_field(row: Mapping[str, Any], path: str) -> str:
+    value = get_field(row, path)
+    return format_status(value) if path == "status" else format_cell(value)
+
+
+def format_status(status: Any) -> str:
+    """Return a status for people. The API's ``scaled_down`` is "stopped", as in the dashboard."""
+    return "stopped" if status == "scaled_down" else format_cell(status)
 
 
 def format_cell(value: Any) -> str:

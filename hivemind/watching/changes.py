@@ -18,6 +18,13 @@ CREDENTIAL = re.compile(
     r"(^|\.)env\.[^=]*(pass|pwd|secret|token|key|auth|credential|salt)[^=]*=|://[^\s/@]*:[^\s/@]*@", re.IGNORECASE
 )
 """Finds in ``FIELD=VALUE`` what looks like a password, which screens and the logs of CI should not show."""
+PUBLIC = re.compile(r"^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_")
+"""The names of variables that bundlers publish."""
+
+
+def looks_secret(name: str, value: str) -> bool:
+    """Return whether a variable is probably a secret, by the same rule as the dashboard's `looksSecret`."""
+    return not PUBLIC.match(name) and CREDENTIAL.search(f"env.{name}={value}") is not None
 
 
 def show_changes(connection: OutputConnection, answer: dict[str, Any]) -> None:

@@ -203,6 +203,8 @@ class View(Struct, frozen=True):
                 return any(value.partition("/")[0] == str(each[port]) for each in row["ports"])
             case "dangling", "true" | "false" if "used_by" in row:
                 return bool(row["used_by"]) != (value == "true")
+            case "status", "stopped" if row.get("status") == "scaled_down":
+                return True
             case "status", _ if value in _DOCKER_STATUSES:
                 return row.get("status") in _DOCKER_STATUSES[value]
             # As in the API, so that offboarding finds all that depends on a user.

@@ -83,6 +83,21 @@ def run(command: str, typed: str | None = None) -> Result:
     return CliRunner().invoke(cli, ["--server", "http://127.0.0.1:9", *shlex.split(command)], input=typed)
 
 
+@pytest.mark.parametrize("in_pool", [True, False])
+def test_info_names_the_storage_pool_only_for_a_volume_outside_it(
+    server: Server, monkeypatch: pytest.MonkeyPatch, in_pool: bool
+) -> None:
+    responses = {
+        "/api/databases/db": {"name": "db", "namespace": "default", "volume": "data", "archives": []},
+        "/api/volumes/data": {"in_pool": in_pool},
+    }
+    monkeypatch.setattr(server, "answer", lambda method, path, *_: responses[path])
+    monkeypatch.setattr(database, "fetch_login", lambda *_, show_url: None)
+    done = run("database info db")
+    assert "hivemind backup init" in done.stdout, done.output
+    assert ("storage pool" in done.stdout) is not in_pool
+
+
 @pytest.mark.usefixtures("east_of_utc")
 @pytest.mark.parametrize("text", ["2026-03-01 14:02", "2026-03-01T13:02:00Z", "2026-03-01 13:02:00 UTC"])
 def test_a_restore_names_its_time_in_utc_and_may_take_days(server: Server, text: str) -> None:

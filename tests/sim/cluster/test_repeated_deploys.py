@@ -13,7 +13,7 @@ import yaml
 
 from hivemind.dashboard import static_files
 from hivemind.terminal.remarks import Exit
-from hivemind.watching.changes import CREDENTIAL
+from hivemind.watching.changes import CREDENTIAL, PUBLIC
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
@@ -177,6 +177,7 @@ def test_a_plan_hides_passwords_by_the_rule_of_the_dashboard(stack):
     stack.write({"web": service("sleep 9999", environment=changed)})
     assert ("My shop" in stack.diff(), "hunter2" in stack.diff()) == (True, False)
     assert f"/{CREDENTIAL.pattern}/i" in static_files()["/core/differences.js"].body.decode().replace("\\/", "/")
+    assert f"/{PUBLIC.pattern}/;" in static_files()["/parts/variables.js"].body.decode()
 
 
 def test_a_second_deploy_starts_a_failed_migration_again(stack):

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from hivemind.cli.commands.volumes.losses import accept_yes, track_volumes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
@@ -151,11 +152,16 @@ def update(
 @click.argument("tenant_id", metavar="TENANT")
 @click.option("--cascade", is_flag=True, help="Also delete everything in its namespaces except volumes.")
 @click.option("--volumes", is_flag=True, help="With --cascade: also delete the volumes and their data.")
+@accept_yes
 @pass_session
 def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> None:
     """Delete a tenant."""
     query = {"cascade": cascade or None, "volumes": volumes or None}
-    answer = session.ask(lambda client: client.request("DELETE", f"/tenants/{path_part(tenant_id)}", params=query))
+    path = f"/tenants/{path_part(tenant_id)}"
+    namespaces = session.ask(lambda client: client.get(path))["namespaces"] if volumes else ()
+    report_deleted = track_volumes(session, namespaces)
+    answer = session.ask(lambda client: client.request("DELETE", path, params=query))
+    report_deleted()
     show(session.output, answer.data)
 
 

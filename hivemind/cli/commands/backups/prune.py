@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option
+from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark
 from hivemind.terminal.terminal_text import escape_controls
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 @passphrase_option(required=True)
 @click.option("--delete", multiple=True, metavar="POINT", help="Also delete the recovery point with this ID.")
 @click.option("--dry-run", is_flag=True, help="Only show which recovery points would be deleted.")
+@accept_yes
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
 def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, output: str, **s3: Any) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
@@ -153,9 +154,10 @@ add_request(cloud, "stop", "POST", "/cloud/instances/{name}/stop", "Stop a machi
 @cloud.command()
 @click.argument("names", **SEVERAL)
 @click.option("--force", is_flag=True, help="Do not drain the node first.")
+@accept_yes
 @pass_session
 def delete(session: Session, names: Sequence[str], force: bool) -> None:
-    """Delete machines created by the cluster."""
+    """Delete machines created by the cluster, with the data on their disks."""
     query = "?force=true" if force else ""
     run_for_each(session, names, lambda client, name: client.delete(f"/cloud/instances/{path_part(name)}{query}"))
 

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.cluster.cloud import parse_pairs
+from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
@@ -104,4 +105,11 @@ def update(session: Session, name: str, file: Path | None, **options: Any) -> No
     show(session.output, session.ask(change))
 
 
-add_request(pool, "rm", "DELETE", "/cloud/pools/{name}", "Delete a node pool. Its machines are drained, then deleted.")
+add_request(
+    pool,
+    "rm",
+    "DELETE",
+    "/cloud/pools/{name}",
+    "Delete a node pool. Its machines are drained, then deleted with the data on their disks.",
+)
+accept_yes(pool.commands["rm"])

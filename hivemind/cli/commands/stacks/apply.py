@@ -8,6 +8,7 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
+from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.deploying.manifests import limit_files, read_documents
@@ -56,6 +57,7 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
 @click.command()
 @_FILES
 @click.option("--volumes", is_flag=True, help="Also delete the volumes and their data.")
+@accept_yes
 @pass_session
 def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     """Delete the resources in Kubernetes manifests. Volumes are kept unless --volumes is given."""

@@ -59,7 +59,7 @@ def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
 
 def _change(
     session: Session,
-    variables: Mapping[str, object],
+    variables: Mapping[str, Any],
     build: Mapping[str, bool] = {},
     *,
     stack: str | None,
@@ -70,7 +70,35 @@ def _change(
     changes = {"variables": variables}
     body: dict[str, Any] = changes if service is None else {"services": {service.lower(): changes}}
     body |= {"build": {"secrets": build}} if build else {}
-    change_settings(session, choose_stack(session, stack), body, **options)
+    stack = choose_stack(session, stack)
+    _warn_of_likely_secrets(session, stack, service, variables)
+    change_settings(session, stack, body, **options)
+
+
+def _warn_of_likely_secrets(session: Session, stack: str, service: str | None, variables: Mapping[str, Any]) -> None:
+    """Warn of values that look like secrets and will be stored as plain text, unless a flag has chosen that."""
+    from hivemind.client import ApiError
+    from hivemind.watching.changes import looks_secret
+
+    names = [
+        name
+        for name, change in variables.items()
+        if change and change["secret"] is None and not change.get("expand") and looks_secret(name, change["value"])
+    ]
+    if not names:
+        return
+    try:
+        rows = fetch_settings(session, stack)["variables"]
+    except ApiError as error:
+        # A new stack has no settings yet. A missing permission is reported by the change itself.
+        if error.status not in (403, 404):
+            raise
+        rows = []
+    # A secret variable stays secret without the flag.
+    secret = {row["name"] for row in rows if row["secret"] and row["service"] == (service and service.lower())}
+    if plain := [name for name in names if name not in secret]:
+        subject = "looks like a secret, but is" if len(plain) == 1 else "look like secrets, but are"
+        warn(f"{', '.join(plain)} {subject} stored as plain text; repeat the command with --secret, or --no-secret")
 
 
 @env.command("set")

@@ -8,6 +8,7 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.access.tenant import add_quota_options, make_quotas
+from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
@@ -92,20 +93,24 @@ def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
 
 @previews.command()
 @click.argument("name")
+@accept_yes
 @pass_session
 def disable(session: Session, name: str) -> None:
     """Disable previews, and delete the existing ones with their volumes."""
     _save(session, name, _fetch_settings(session, name), None)
+    print_remark(f"The previews of stack {name} are being deleted, with the data of their volumes.")
     show(session.output, {"name": name, "message": "Previews turned off"})
 
 
 @previews.command("rm")
 @click.argument("name")
 @click.argument("number", type=int)
+@accept_yes
 @pass_session
 def remove(session: Session, name: str, number: int) -> None:
     """Delete a pull request's preview and its volumes. The next commit recreates it."""
     answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/previews/{number}"))
+    print_remark(f"Preview {number} of stack {name} is being deleted, with the data of its volumes.")
     show(session.output, answer.data)
 
 

@@ -16,6 +16,7 @@ from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.dockerfile import dockerfile
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import compose_run, run
+from hivemind.cli.commands.volumes.losses import accept_yes, track_volumes
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
@@ -33,7 +34,7 @@ from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import Application, read_project
 from hivemind.deploying.submission import DeployMode
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import format_status, show
 from hivemind.terminal.remarks import print_remark, warn
 from hivemind.terminal.survival import print_survival
 from hivemind.terminal.terminal_text import escape_controls
@@ -361,7 +362,7 @@ def info(session: Session, name: str | None) -> None:
     if session.output == "table" and answer.get("source"):
         git.print_source(answer["source"])
     summary = answer.get("summary")
-    text = f"{summary['status']}: {summary['message']}" if summary else deploys.describe_deploy(answer)
+    text = f"{format_status(summary['status'])}: {summary['message']}" if summary else deploys.describe_deploy(answer)
     if session.output == "table" and text:
         print_remark(escape_controls(text))
     for line in _list_differences(answer) if session.output == "table" else ():
@@ -405,6 +406,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
 @stack.command()
 @click.argument("name", nargs=-1)
 @click.option("--volumes", "-v", is_flag=True, help="Also delete its volumes and their data, secrets and config files.")
+@accept_yes
 @pass_session
 def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
     """Delete stacks (default: the current compose project).
@@ -424,7 +426,8 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
         warn(f"the secrets and config files of {name} are kept, because the server is older than 0.7.0")
         return (await client.request("DELETE", path, params=params)).data
 
-    run_for_each(session, [resolve_stack(each) for each in name or ["."]], work)
+    stacks = [resolve_stack(each) for each in name or ["."]]
+    run_for_each(session, stacks, work, before_output=track_volumes(session, stacks if volumes else ()))
 
 
 @stack.command()

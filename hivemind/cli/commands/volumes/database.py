@@ -114,10 +114,23 @@ def info(session: Session, name: str, show_url: bool) -> None:
         for each in row["ranges"]
     ]
     if row["volume"] is not None and not row["archives"]:
-        row["archives"] = f"none: they need `hivemind backup init`, and volume {row['volume']} in the storage pool"
+        row["archives"] = _explain_no_archives(session, row)
     show_login(session, row | (login or {}))
     for problem in problems:
         warn(f"the recovery window may be incomplete: {escape_controls(problem)}")
+
+
+def _explain_no_archives(session: Session, database: Row) -> str:
+    """Return what the database lacks for WAL archiving. The storage pool is named only if its volume is outside."""
+    name, namespace = database["volume"], database["namespace"]
+    try:
+        volume = session.ask(lambda client: client.get(f"/volumes/{path_part(name)}", namespace=namespace))
+    except ApiError as error:
+        if error.status not in (403, 404):
+            raise
+        volume = {}
+    pool = f", and volume {name} in the storage pool" if volume.get("in_pool") is False else ""
+    return f"none: they need backups of the stack (`hivemind backup init`){pool}"
 
 
 def _format_second(text: str) -> str:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.cli.commands.volumes.losses import accept_yes
 from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row, list_options
@@ -49,6 +50,7 @@ def kept() -> None:
 add_list(kept, "/kept-copies", "kept_copies", _COLUMNS, "List kept copies.", qualified=False)
 add_request(kept, "info", "GET", "/kept-copies/{id}", "Show a kept copy.")
 add_request(kept, "delete", "DELETE", "/kept-copies/{id}", "Delete kept copies and their contents.")
+accept_yes(kept.commands["delete"])
 
 
 @kept.command()

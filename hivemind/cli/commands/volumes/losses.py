@@ -1,8 +1,9 @@
-"""Says what a command is about to lose, and asks at a terminal. Scripts get the words, and no question."""
+"""Names the data that a command deletes, and prompts for confirmation at a terminal. Scripts get no prompt."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -11,9 +12,14 @@ from hivemind.client.address import path_part
 from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
+    from hivemind.cli.connection.session import Session
     from hivemind.client._async.requests import AsyncRequests
 
 add_yes_option = click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
+accept_yes = click.option(
+    "--yes", "-y", is_flag=True, expose_value=False, help="Accepted, although there is no prompt."
+)
+"""For commands that delete data without a prompt, so that scripts can pass --yes to every destructive command."""
 
 
 def may_ask(*, yes: bool) -> bool:
@@ -25,6 +31,37 @@ def confirm(question: str, *, yes: bool) -> None:
     """Ask if a person is there. Raises click.Abort."""
     if may_ask(yes=yes):
         click.confirm(question, abort=True, err=True)
+
+
+def track_volumes(session: Session, namespaces: Sequence[str]) -> Callable[[], None]:
+    """List the volumes in `namespaces`, and return a function that prints those that have been deleted since.
+
+    The server decides which volumes belong to a stack or tenant, so the CLI reports the observed difference.
+    """
+    before = _list_volumes(session, namespaces)
+
+    def report() -> None:
+        if before and (deleted := sorted(before - _list_volumes(session, namespaces))):
+            print_remark(f"Deleted the data of volume{'s' * (len(deleted) > 1)} {', '.join(deleted)}.")
+
+    return report
+
+
+def _list_volumes(session: Session, namespaces: Sequence[str]) -> set[str]:
+    from hivemind.client import ApiError
+    from hivemind.deploying.connection import fetch_all_rows
+
+    names = set[str]()
+    for namespace in namespaces:
+        try:
+            rows = fetch_all_rows(session, "/volumes", "volumes", namespace=namespace)
+        except ApiError as error:
+            # A deletion needs no permission to list volumes, and reports an invalid name itself.
+            if error.status not in (400, 403):
+                raise
+        else:
+            names |= {f"{namespace}/{row['name']}" for row in rows}
+    return names
 
 
 async def announce_loss(
