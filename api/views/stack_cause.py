@@ -225,7 +225,9 @@ def _choose_step(
         # A rollback has removed the containers that the remedies refer to.
         is_gone = not is_lasting or cause.failure.deployment_id
         remedy = "" if is_gone else suggest_remedy(f"{cause.service} -n {stack}", cause.reason, output)
-        text = remedy or suggest_correction(cause.reason)
+        # The cause already has the logs of a container that has exited.
+        is_helpful = remedy and not remedy.endswith("shows the whole output")
+        text = remedy if is_helpful else suggest_correction(cause.reason)
     if cause.advice:
         summary = "Roll back to the previous version, or fix the cause and deploy again."
         return StackNextStep(kind="roll_back", text=f"{text}; {cause.advice}", summary=summary)
@@ -239,9 +241,9 @@ def _advise_after_rollback(stack: str, cause: RootCause) -> StackNextStep:
     if "--with-data" in cause.advice:
         summary = "If the data was migrated, roll back with the data. Otherwise, fix the cause and deploy again."
         return StackNextStep(kind="roll_back_with_data", text=cause.advice, summary=summary)
-    text = cause.advice or (
+    text = (
         f"if the data was migrated, run `hivemind stack rollback {stack} --with-data`, which needs a snapshot or"
-        " a backup. Otherwise, fix the cause and deploy again."
+        f" a backup. {cause.advice or 'Otherwise, fix the cause and deploy again.'}"
     )
     summary = "Fix the cause and deploy again. If the data was migrated, restore it first."
     return StackNextStep(kind="deploy", text=text, summary=summary)

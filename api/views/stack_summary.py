@@ -13,6 +13,7 @@ from api.views.stack_history import StackHistoryEntry, describe_entry
 from api.views.stack_intent import StackUnapplied
 from api.views.stack_source import StackSource
 from consensus.model.restore import Restore
+from consensus.queries.root_causes import explain_entry
 from consensus.queries.stack_history import Entry, list_entries
 from consensus.queries.stack_state import find_current_deploy
 from consensus.queries.unserved_domains import name_deploy_command
@@ -69,16 +70,30 @@ class Observed(Struct, frozen=True, kw_only=True):
 def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float) -> StackSummary:
     entries = list_entries(state, stack.name)
     if (active := _find_active(entries)) is not None:
-        item = describe_entry(state, active, now_s, watch_s)
+        item = _describe_once(state, active, now_s, watch_s)
         verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
         summary = _make(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
         return replace(summary, headline=_make_sentence(f"{_name_briefly(item)} {verb}"))
-    newest = describe_entry(state, entries[-1], now_s, watch_s) if entries else None
+    newest = _describe_once(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
     if failed is None and (entry := _find_failed_run(stack, entries)) is not None:
-        failed = describe_entry(state, entry, now_s, watch_s)
+        failed = _describe_once(state, entry, now_s, watch_s)
+    if failed is not None and failed is newest and (cause := explain_entry(state, entries[-1])) is not None:
+        stack = replace(stack, services=[_mark_blocked(each, cause.blocked) for each in stack.services])
     summary = _add_unapplied(_summarise_settled(state, stack, failed), stack)
     return replace(summary, headline=_make_sentence(_write_headline(state, stack, summary, failed)))
+
+
+def _describe_once(state: State, entry: Entry, now_s: float, watch_s: float) -> StackHistoryEntry:
+    """Describe an entry. If several services have failed, its message names only the first failure."""
+    item, cause = describe_entry(state, entry, now_s, watch_s), explain_entry(state, entry)
+    if cause is None or not (cause.blocked or cause.also_failed):
+        return item
+    return replace(item, message="; ".join(filter(None, (cause.message, cause.details, cause.advice))))
+
+
+def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
+    return replace(service, status="blocked") if service.name in blocked and service.status not in WELL else service
 
 
 def _write_headline(state: State, stack: Observed, summary: StackSummary, failed: StackHistoryEntry | None) -> str:

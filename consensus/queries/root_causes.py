@@ -44,6 +44,8 @@ _SENTENCES: dict[Stage, str] = {
     "start": "{} failed to start",
 }
 _STEPS: dict[str, Stage] = {CLONE: "clone", IMAGE: "build", DEPLOY: "config"}
+_VARYING = re.compile(r"\d+(?:[-:./,T ]\d+){2,}|\[\d+\]|\b0x[0-9a-f]+|\b\d{10,}")
+"""Matches the times, process IDs and addresses in which two runs of a program differ."""
 _ALERT_DELAY_S = 600.0
 """How long after a failed deploy an alert about its services still counts as a consequence."""
 
@@ -125,7 +127,7 @@ def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
             reason=facts,
             advice=advice,
             replica=replica,
-            last_lines=() if replica is None else replica.last_lines,
+            last_lines=() if replica is None else drop_repeated_runs(replica.last_lines),
         )
     names = {each.name for each in own}
     first = min(own, key=lambda each: (_has_waited(each), bool(names & _list_dependencies(row, each.name))))
@@ -153,10 +155,25 @@ def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
         advice=advice,
         failure=first,
         replica=replica,
-        last_lines=() if replica is None else replica.last_lines,
+        last_lines=() if replica is None else drop_repeated_runs(replica.last_lines),
         blocked=sorted(blocked),
         also_failed=sorted(failed - blocked),
     )
+
+
+def drop_repeated_runs(lines: Sequence[str]) -> list[str]:
+    """Return a log without the copies of its last lines, which each restart of a crashing container has printed."""
+    keys, total = [_VARYING.sub("", line) for line in lines], len(lines)
+    kept = list(lines)
+    for period in range(1, total):
+        start = total - period
+        while start > 0 and keys[start - 1] == keys[start - 1 + period]:
+            start -= 1
+        # The log may begin in the middle of a run.
+        is_repeated = start == 0 or start <= total - 2 * period
+        if is_repeated and start + period < len(kept):
+            kept = [*lines[:start], *lines[-period:]]
+    return kept
 
 
 def _has_waited(failure: DeployFailure) -> bool:

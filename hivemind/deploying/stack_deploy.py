@@ -43,6 +43,27 @@ class DeployFailure(Struct, frozen=True, kw_only=True):
     advice: str = ""
 
 
+class NextStep(Struct, frozen=True):
+    text: str
+
+
+class FailureCause(Struct, frozen=True, kw_only=True):
+    """The first failure of a deploy or build. `blocked` are the services that only waited for `service`."""
+
+    entry: str
+    deploy: int | None = None
+    run_id: str | None = None
+    service: str | None = None
+    message: str
+    details: str = ""
+    container_id: str | None = None
+    logs: str | None = None
+    blocked: tuple[str, ...] = ()
+    also_failed: tuple[str, ...] = ()
+    outcome: str = ""
+    next_step: NextStep
+
+
 class DeploySource(Struct, frozen=True):
     kind: str = ""
 
@@ -56,6 +77,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     """The state of a deploy. `message` says what it waits for, or why it has failed.
 
     `current`: whether it is the newest one that succeeded and that no restore has replaced.
+    `cause`: None unless it has failed, and from nodes before version 0.8.0.
     """
 
     number: int
@@ -71,6 +93,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     services: tuple[ServiceProgress, ...] = ()
     failures: tuple[DeployFailure, ...] = ()
     adoption: AdoptionProgress | None = None
+    cause: FailureCause | None = None
 
     @property
     def paused(self) -> list[ServiceProgress]:

@@ -26,7 +26,7 @@ class Bar:
         self._progress.update(self._task, completed=done, total=total, description=description)
         is_new = description not in (None, self._description)
         self._description = description or self._description
-        line = self._description if has_counts else f"{self._description} ({done} of {total})"
+        line = self._description if has_counts or done > total else f"{self._description} ({done} of {total})"
         if not self._progress.disable:
             if is_new and cell_len(self._description) > self._progress.console.width // 2:
                 # The bar leaves no room for it.

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec.structs import replace
 
 from consensus.model.remedies import suggest_correction, suggest_remedy
 from hivemind.client.address import path_part
@@ -19,22 +20,19 @@ from hivemind.deploying.errors import DeployError
 from hivemind.deploying.stack_deploy import DeployFailure, FailedReplica, StackDeploy
 from hivemind.deploying.submission import Submission
 from hivemind.deploying.watch import watch_deploy
-from hivemind.terminal.progress import Bar, show_bar
 from hivemind.terminal.remarks import Exit, explain_interrupt, print_remark, warn
+from hivemind.terminal.status_lines import is_interactive
 from hivemind.watching.app_progress import describe_unserved_domains
 from hivemind.watching.connection import OutputConnection
 from hivemind.watching.diagnosis import explain
 from hivemind.watching.events import print_event
+from hivemind.watching.root_cause import print_evidence, print_next_step
+from hivemind.watching.service_lines import lower_first, show_service_lines
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
-_STAGES = {
-    "queued": "queued",
-    "finishing": "removing old services, and moving their ports and domains",
-    "rolling_back": "rolling back",
-}
-_ADOPTION_STAGES = {"queued": "", "finishing": "switching the traffic to the stack"}
+_MOST_URLS = 3
 _MOST_EXPLAINED = 3
 """Services whose containers are explained after a timeout. The others mostly wait for these."""
 
@@ -59,6 +57,7 @@ def wait_for_submission(
         limit_s = math.inf if timeout_s is None else timeout_s
         deploy = follow_deploy(own, submission.stack, submission.number, limit_s)
         require_success(submission.stack, deploy, submission.list_kept_edits())
+        print_urls(own, submission.stack)
         return deploy
     from hivemind.watching.older_clusters import StagedDeploy
 
@@ -94,13 +93,15 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
     next_steps = describe_next_steps(stack, number)
     with explain_interrupt(f"Stopped watching. {next_steps}"):
         try:
-            with show_bar(f"deploy {number}: starting") as bar:
-                printer = _ProgressPrinter(bar)
-                watch = partial(watch_deploy, on_change=printer.print, report=print_event)
+            with show_service_lines() as lines:
+                watch = partial(watch_deploy, on_change=lines.show_deploy, report=print_event)
                 deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
                 apps = connection.ask(partial(_fetch_apps, deploy)) if deploy.current else []
                 for app in apps:
-                    printer.print_app(app)
+                    lines.show_app(app)
+                    for text in describe_unserved_domains(app):
+                        warn(text)
+                lines.finish(deploy)
         except ClientError as error:
             if not (isinstance(error, ApiError) and error.status == 404):
                 print_remark(f"Stopped watching. {next_steps}")
@@ -137,11 +138,12 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
         reason = f"{subject} was {deploy.message}"
         click.echo(f"hivemind: {reason}. `hivemind stack wait {stack}` watches the newest deploy.", err=True)
         raise DeployUnsuccessful(reason, Exit.CONFLICT)
-    click.echo(f"hivemind: {subject} failed: {deploy.message}", err=True)
-    # Each service that waits for a failed migration names the same replica.
-    _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
-    if advice := _suggest_next_step(stack, deploy):
-        click.echo(f"Next: {advice}", err=True)
+    if (cause := deploy.cause) is not None:
+        reason = "; ".join(filter(None, (cause.message, cause.details)))
+        print_remark(f"hivemind: {subject} failed: {reason}")
+        print_evidence(stack, cause)
+    else:
+        _print_failures(stack, deploy)
     if deploy.adoption is not None and deploy.adoption.stage == "switched":
         click.echo("The stack has taken the traffic, so the compose project stays stopped.", err=True)
     elif deploy.adoption is not None and deploy.status == "rolled_back":
@@ -151,60 +153,24 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
     elif deploy.status == "rolled_back":
         for text in kept_edits:
             warn(text)
-        click.echo(f"Rolled back stack {stack} to the previous deploy.", err=True)
+        if cause is None:
+            click.echo(f"Rolled back stack {stack} to the previous deploy.", err=True)
+    if cause is not None:
+        print_next_step(stack, cause if deploy.adoption is None else replace(cause, outcome=""))
     raise DeployUnsuccessful(deploy.message)
 
 
-class _ProgressPrinter:
-    """Prints a line for each change of a service, or on a terminal a bar for the first one that is not ready."""
-
-    def __init__(self, bar: Bar) -> None:
-        self._bar = bar
-        self._stage = ""
-        self._services: dict[tuple[str, str], tuple[int, int, str]] = {}
-
-    def print(self, deploy: StackDeploy) -> None:
-        stage = _STAGES.get(deploy.status, "")
-        if deploy.adoption is not None:
-            stage = _ADOPTION_STAGES.get(deploy.status, stage)
-        # While the deploy waits for its services, their lines say so. Otherwise the message has the reason.
-        if deploy.message and not deploy.is_final and all(each.state == "ready" for each in deploy.services):
-            stage = ": ".join(filter(None, (stage, deploy.message)))
-        if stage and not self._stage.startswith(stage):
-            self._stage = stage
-            self._bar.say(f"deploy {deploy.number}: {stage}")
-        for service in deploy.services:
-            self._update(
-                service.kind,
-                service.name,
-                service.ready,
-                service.wanted,
-                service.message,
-                has_counts=service.state == "waiting" and service.deployment_id is not None,
-            )
-        if waiting := next((each for each in deploy.services if each.state != "ready"), None):
-            self._bar.move(*self._services[waiting.kind, waiting.name])
-        for text in deploy.warnings:
-            warn(text)
-
-    def print_app(self, app: dict[str, Any]) -> None:
-        """Print the last line of an app. A deploy that has ended no longer reports its services."""
-        is_completed = app["status"] == "completed"
-        ready = app["replicas"] if is_completed else app["running_replicas"]
-        word = app["status"] if app["replicas"] else "stopped"
-        self._update("app", app["name"], ready, app["replicas"], word)
-        for text in describe_unserved_domains(app):
-            warn(text)
-
-    def _update(self, kind: str, name: str, ready: int, wanted: int, message: str, *, has_counts: bool = False) -> None:
-        state = ready, wanted, f"{name}: {_lower_first(message)}"
-        if self._services.get((kind, name)) != state:
-            self._services[kind, name] = state
-            self._bar.update(*state, has_counts=has_counts)
-
-
-def _lower_first(text: str) -> str:
-    return text[:1].lower() + text[1:] if text[1:2].islower() else text
+def print_urls(connection: OutputConnection, stack: str) -> None:
+    """At a terminal, print the addresses of a stack whose deploy has succeeded. An error does not change that."""
+    if not is_interactive():
+        return
+    try:
+        urls = connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("urls", [])
+    except (ApiError, ServerUnreachable) as error:
+        warn(f"the URL of stack {stack} could not be read: {error}")
+        return
+    for url in urls[:_MOST_URLS]:
+        click.echo(url, err=True)
 
 
 def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
@@ -219,12 +185,21 @@ def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
 
 def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
     waiting = [each for each in deploy.services if each.state != "ready"]
-    details = "; ".join(f"{each.name}: {_lower_first(each.message)}" for each in waiting) or deploy.message
+    details = "; ".join(f"{each.name}: {lower_first(each.message)}" for each in waiting) or deploy.message
     reason = f"deploy {deploy.number} has made no progress within --timeout: {details}"
     click.echo(f"hivemind: {reason}", err=True)
     for service in [each for each in waiting if each.kind == "app"][:_MOST_EXPLAINED]:
         explain(connection, service.name)
     return reason
+
+
+def _print_failures(stack: str, deploy: StackDeploy) -> None:
+    """Report a failed deploy of a node before version 0.8.0, which names no root cause."""
+    click.echo(f"hivemind: deploy {deploy.number} of stack {stack} failed: {deploy.message}", err=True)
+    # Each service that waits for a failed migration names the same replica.
+    _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
+    if advice := _suggest_next_step(stack, deploy):
+        click.echo(f"Next: {advice}", err=True)
 
 
 def _print_replicas(replicas: Sequence[FailedReplica]) -> None:

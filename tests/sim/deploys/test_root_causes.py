@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from consensus.queries.root_causes import drop_repeated_runs
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
 
@@ -57,3 +58,19 @@ async def test_a_failed_rollback_keeps_the_first_failure_as_the_cause(clock, wor
     assert "the previous version does not start either" in cause["details"]
     assert "`hivemind" not in cause["details"] + cause["next_step"]["summary"]
     assert "`hivemind rollback shop --stack --to 1`" in cause["next_step"]["text"]
+
+
+@pytest.mark.parametrize(
+    ("log", "kept"),
+    [
+        ("", ""),
+        ("boom|boom|boom", "boom"),
+        ("first start|trace|boom|trace|boom", "first start|trace|boom"),
+        ("b|boom|a|b|boom", "a|b|boom"),
+        ("a|^|^|a|^|^", "a|^|^"),
+        ("10:00:01 [7] boom|10:00:03 [8] boom", "10:00:03 [8] boom"),
+        ("row 1|row 2|retry|other|retry", "row 1|row 2|retry|other|retry"),
+    ],
+)
+def test_the_output_of_a_crash_loop_is_shown_once(log, kept):
+    assert drop_repeated_runs(log.split("|")) == kept.split("|")

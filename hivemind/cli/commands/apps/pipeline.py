@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -291,7 +291,11 @@ def _report_run(session: Session, name: str, answer: dict[str, Any], follow: boo
 def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:
     """Print the log of a run until it ends. Raises click.ClickException unless it succeeds."""
     print_log(session, _make_path(name, run_id), follow=True, to_stderr=to_stderr)
-    run = session.ask(lambda client: client.get(_make_path(name, run_id)))
+    report_run(session.ask(lambda client: client.get(_make_path(name, run_id))), to_stderr=to_stderr)
+
+
+def report_run(run: Mapping[str, Any], *, to_stderr: bool) -> None:
+    """Print the result of a run that has ended. Raises click.ClickException unless it has succeeded."""
     if run["status"] != "success":
         raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
     steps = ", ".join(f"{step['name']} {step['duration_seconds']:g} s" for step in run["steps"])
@@ -319,8 +323,18 @@ def _fetch_newest_run(session: Session, name: str) -> str:
     return str(newest[0]["id"])
 
 
-def print_log(session: Session, path: str, *, follow: bool, to_stderr: bool = False) -> str:
-    """Print the log of the run or history entry at `path`. Returns why it has failed; "" if it has not."""
+def print_log(
+    session: Session,
+    path: str,
+    *,
+    follow: bool,
+    to_stderr: bool = False,
+    stops_at: Callable[[Client, str], Awaitable[bool]] | None = None,
+) -> str:
+    """Print the log of the run or history entry at `path`. Returns why it has failed; "" if it has not.
+
+    `stops_at` returns whether to stop before a line.
+    """
     from hivemind.watching.polling import look_until
 
     async def work(client: Client) -> str:
@@ -338,6 +352,8 @@ def print_log(session: Session, path: str, *, follow: bool, to_stderr: bool = Fa
                         continue
                 offset = part["next_offset"]
                 for line in part["lines"]:
+                    if stops_at is not None and await stops_at(client, line):
+                        return True
                     click.echo(line, err=to_stderr)
                 if not part["lines"]:
                     if not part["ended"] and part["message"] not in ("", waits_for):

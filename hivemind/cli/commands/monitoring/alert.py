@@ -12,12 +12,14 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import name_from
 from consensus.model.quantity import duration_s
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.rows import Row
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
+from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import Exit
 from hivemind.watching.diagnosis import describe_alert
+from hivemind.watching.root_cause import describe_alert_group, group_alerts
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -42,7 +44,25 @@ def _add_next_step(row: Row) -> Row:
     return {**row, "message": describe_alert(row)}
 
 
-add_list(alert, "/alerts", "alerts", _COLUMNS, "List active alerts, newest first.", row=_add_next_step)
+def _make_row(row: Row) -> Row:
+    return {**row, "message": row.get("grouped_message") or describe_alert(row)}
+
+
+@alert.command("ls")
+@list_options(_COLUMNS, readable=_make_row, qualified=True)
+def ls(session: Session) -> list[Row]:
+    """List active alerts, newest first."""
+    alerts, params = fetch_all_rows(session, "/alerts", "alerts"), click.get_current_context().params
+    # Scripts get each alert's own message, and a filter or another order could separate a group.
+    if session.output != "table" or any(params[name] for name in ("quiet", "template", "filters", "sort_by")):
+        return list(alerts)
+    rows: list[Row] = []
+    for first, *others in group_alerts(alerts):
+        rows.append({**first, "grouped_message": describe_alert_group([first, *others]) if others else ""})
+        rows += ({**each, "grouped_message": f"same cause as {first['id']}"} for each in others)
+    return rows
+
+
 add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show an alert.", readable=_add_next_step)
 add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge an alert.")
 

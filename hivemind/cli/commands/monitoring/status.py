@@ -83,14 +83,17 @@ def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
 
 def _print_alerts(alerts: list[dict[str, Any]]) -> None:
     from hivemind.watching.diagnosis import describe_alert
+    from hivemind.watching.root_cause import describe_alert_group, group_alerts
 
     alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
-    for alert in alerts[:_MOST_ALERTS]:
+    groups = group_alerts(alerts)
+    for group in groups[:_MOST_ALERTS]:
+        alert = group[0]
         # Earlier versions have no titles.
-        words = filter(None, (alert["severity"], alert.get("title"), describe_alert(alert)))
-        print_remark(escape_controls(": ".join(words)))
-    if alerts[_MOST_ALERTS:]:
-        print_remark(f"and {len(alerts) - _MOST_ALERTS} more: `hivemind alert ls`")
+        words = [describe_alert_group(group)] if group[1:] else [alert.get("title"), describe_alert(alert)]
+        print_remark(escape_controls(": ".join(filter(None, (alert["severity"], *words)))))
+    if more := sum(map(len, groups[_MOST_ALERTS:])):
+        print_remark(f"and {more} more: `hivemind alert ls`")
 
 
 def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:

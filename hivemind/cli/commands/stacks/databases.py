@@ -68,8 +68,10 @@ def add(
     change_settings(session, stack, {"services": {name: {"database": database}}}, **options)
     if session.output == "table" and not options["detach"]:
         for row in (each for each in fetch_settings(session, stack)["databases"] if each["name"] == name):
-            clients = ", ".join(row["services"]) or "no service yet"
-            print_remark(f"The URL of {name} is {row['variable']} in {clients}.")
+            if clients := ", ".join(row["services"]):
+                print_remark(f"The URL of {name} is {row['variable']} in {clients}.")
+            else:
+                print_remark(f"Services get the URL of {name} as {row['variable']} when you deploy them.")
 
 
 @click.command()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -122,6 +123,17 @@ def conclude(session: Session, submission: Submission, mode: DeployMode) -> Resp
     return response
 
 
+def show_result(session: Session, response: Response, mode: DeployMode) -> None:
+    """Print the changes of a deploy, unless the lines of its services have already shown them at a terminal."""
+    if mode.watched and response.get("deploy") is not None and session.output == "table" and sys.stdout.isatty():
+        # Slow to import, and most commands for stacks do not wait.
+        from hivemind.terminal.status_lines import is_interactive
+
+        if is_interactive():
+            return
+    show_changes(session, response)
+
+
 def describe_deploy(stack: Mapping[str, Any]) -> str | None:
     """Return a line about an unfinished or failed deploy, for the row of a server before 0.7.0, without `summary`."""
     deploy = stack.get("last_deploy")
@@ -166,7 +178,7 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
 
     NAME defaults to the current compose project.
     """
-    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, require_success
+    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, print_urls, require_success
 
     name = resolve_stack(name or ".")
     own, number = session.in_namespace(name), number or _find_newest(session, name)
@@ -174,6 +186,7 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
         deploy = follow_deploy(own, name, number, timeout)
         _show_deploy(session, name, number)
         require_success(name, deploy)
+    print_urls(own, name)
 
 
 @click.command()
@@ -371,4 +384,4 @@ def rollback(
     for text in response["warnings"]:
         warn(text)
     mode = DeployMode(atomic=number is not None, watched=not detach, timeout_s=timeout)
-    show_changes(session, conclude(session, Submission(name, response), mode))
+    show_result(session, conclude(session, Submission(name, response), mode), mode)

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.apps.pipeline import create_webhook, follow_run
+from hivemind.cli.commands.apps.pipeline import create_webhook
+from hivemind.cli.commands.stacks.git_runs import follow_stack_run
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import get_mapping, pick_given
@@ -251,7 +252,7 @@ def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
             f" resumes watching. `hivemind pipeline cancel {stack} {run_id} -n {stack}` cancels the run, and"
             f" `hivemind stack cancel {stack}` a deploy that it has submitted."
         ):
-            follow_run(session, answer["name"], run_id, to_stderr=session.output != "table")
+            follow_stack_run(session, answer["name"], run_id)
 
 
 def summarise_source(stack: dict[str, Any]) -> dict[str, Any]:
@@ -274,8 +275,8 @@ def _name_sync(source: Mapping[str, Any]) -> str:
     return ", ".join(name for name, holds in states.items() if holds) or usual
 
 
-def print_source(source: Mapping[str, Any]) -> None:
-    """Print what a stack's repository and commit are, and how the stack differs from them."""
+def print_source(source: Mapping[str, Any], explained_run: str | None = None) -> None:
+    """Print a stack's repository and commit, and how it differs from them. `explained_run`: omit this run's reason."""
     run = source["last_run"]
     facts = {
         "repository": source["repository_url"],
@@ -287,7 +288,8 @@ def print_source(source: Mapping[str, Any]) -> None:
     }
     facts |= {title: source[key] for title, key in (("seen_at", "seen_at"), ("poll", "poll_error")) if source.get(key)}
     if run is not None and run["status"] != "success" and not run.get("deployed_by"):
-        words = (run["status"], (run["commit_hash"] or "")[:_SHORT_HASH], run["message"].partition("\n")[0])
+        reason = "" if run["id"] == explained_run else run["message"].partition("\n")[0]
+        words = (run["status"], (run["commit_hash"] or "")[:_SHORT_HASH], reason)
         facts["last run"] = " ".join(filter(None, words))
     show("table", facts)
     if source["drift"]:

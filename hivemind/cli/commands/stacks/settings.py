@@ -14,7 +14,6 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_files import has_project, resolve_stack
 from hivemind.deploying.submission import DeployMode, Submission
 from hivemind.terminal.remarks import print_remark, warn
-from hivemind.watching.changes import show_changes
 
 STACK_OPTION = click.option(
     "--stack", metavar="NAME", help="Stack (default: --namespace, or the current compose project)."
@@ -51,13 +50,13 @@ def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *,
         response = send()
     for text in response["warnings"]:
         warn(text)
+    mode = DeployMode(watched=not detach, timeout_s=timeout)
     if response["deploy"] is not None:
-        mode = DeployMode(watched=not detach, timeout_s=timeout)
         response = deploys.conclude(session, Submission(stack, response), mode)
     elif "build" in changes and session.output == "table":
         print_remark(f"Saved the build settings of stack {stack}.")
     if response["objects"] or session.output != "table":
-        show_changes(session, response)
+        deploys.show_result(session, response, mode)
 
 
 def _wait_for_open_deploy(session: Session, stack: str, timeout_s: float) -> bool:

@@ -26,6 +26,7 @@ from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
 from hivemind.cli.waits.waiting_operations import fetch_waits
 from hivemind.client.address import path_part
+from hivemind.client.answers import typed
 from hivemind.deploying.adoption import prepare_adoption
 from hivemind.deploying.compose_files import resolve_stack
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
@@ -33,6 +34,7 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import Application, read_project
+from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.deploying.submission import DeployMode
 from hivemind.terminal.printing import format_status, show
 from hivemind.terminal.remarks import print_remark, warn
@@ -40,6 +42,7 @@ from hivemind.terminal.survival import print_survival
 from hivemind.terminal.terminal_text import escape_controls
 from hivemind.watching.changes import show_changes, wait_for
 from hivemind.watching.events import print_event
+from hivemind.watching.root_cause import print_evidence, print_next_step
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -225,7 +228,7 @@ def deploy(
             force_recreate=force_recreate,
             adopt=adopt,
         )
-    show_changes(session, deploys.conclude(session, submission, mode))
+    deploys.show_result(session, deploys.conclude(session, submission, mode), mode)
 
 
 def _make_adoption_check(
@@ -359,12 +362,19 @@ def info(session: Session, name: str | None) -> None:
     """Show a stack's services (default: the current compose project)."""
     name = resolve_stack(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
+    cause = typed(answer["cause"], FailureCause) if session.output == "table" and answer.get("cause") else None
     if session.output == "table" and answer.get("source"):
-        git.print_source(answer["source"])
+        git.print_source(answer["source"], explained_run=None if cause is None else cause.run_id)
     summary = answer.get("summary")
     text = f"{format_status(summary['status'])}: {summary['message']}" if summary else deploys.describe_deploy(answer)
     if session.output == "table" and text:
         print_remark(escape_controls(text))
+    if cause is not None:
+        print_evidence(name, cause)
+        print_next_step(name, cause)
+        for service in answer["services"]:
+            if service["name"] in cause.blocked and not service["running_replicas"]:
+                service["status"] = "blocked"
     for line in _list_differences(answer) if session.output == "table" else ():
         print_remark(escape_controls(line))
     for each in (answer.get("data_outside_volumes") or ()) if session.output == "table" else ():

@@ -1,0 +1,88 @@
+"""Follows the pipeline run that builds and deploys a git stack."""
+
+from __future__ import annotations
+
+import math
+import re
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.apps.pipeline import print_log, report_run
+from hivemind.cli.connection.session import Session
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+from hivemind.deploying.stack_deploy import FailureCause, make_deploys_path
+from hivemind.terminal.remarks import Exit
+from hivemind.watching.root_cause import print_next_step
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_CHANGES = re.compile(r"(deploy: )?CHANGE +KIND +NAME")
+"""Matches the first line that a run logs after it has submitted its deploy."""
+
+
+def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
+    """Print the run's log until it ends, and exit 1 unless it succeeds. `session` is in the stack's namespace.
+
+    A terminal gets the log of the build, and then the same progress as for a deploy from a folder.
+    """
+    # Slow to import, and most commands for stacks do not wait.
+    from hivemind.terminal.status_lines import is_interactive
+
+    path, to_stderr = f"/cicd/pipelines/{path_part(stack)}/runs/{path_part(run_id)}", session.output != "table"
+    numbers: list[int] = []
+
+    async def has_submitted(client: Client, line: str) -> bool:
+        if _CHANGES.match(line):
+            deploys = (await client.get(make_deploys_path(stack)))["deploys"]
+            numbers.extend(each["number"] for each in deploys if each["source"]["run_id"] == run_id)
+        return bool(numbers)
+
+    print_log(session, path, follow=True, to_stderr=to_stderr, stops_at=has_submitted if is_interactive() else None)
+    if numbers:
+        _watch_deploy(session, stack, numbers[0], path)
+        return
+    run = session.ask(lambda client: client.get(path))
+    if run["status"] != "failed" or (cause := _fetch_cause(session, stack, run_id)) is None:
+        report_run(run, to_stderr=to_stderr)
+        return
+    # The log has shown the last lines, and the whole report of a failed deploy.
+    pointer = f"`hivemind stack info {stack}` shows why {cause.service} has failed"
+    reason = pointer if cause.service else run["message"].partition("\n")[0]
+    click.ClickException(f"run {run_id}: failed: {reason}").show()
+    if cause.deploy is None:
+        print_next_step(stack, cause)
+    raise SystemExit(Exit.GENERAL)
+
+
+def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> None:
+    """Show the progress of the run's deploy, and wait for the run, which may still have to run a chart's hooks."""
+    from hivemind.watching.polling import look_until
+    from hivemind.watching.stack_progress import DeployUnsuccessful, follow_deploy, print_urls, require_success
+
+    run: dict[str, Any] = {}
+
+    async def wait_for_run(client: Client) -> None:
+        async def has_ended() -> bool:
+            run.update(await client.get(run_path))
+            return run["status"] not in ("pending", "running")
+
+        await look_until(has_ended)
+
+    try:
+        deploy = follow_deploy(session, stack, number, math.inf)
+        session.run(wait_for_run)
+        require_success(stack, deploy)
+    except DeployUnsuccessful:
+        raise SystemExit(Exit.GENERAL) from None
+    if run["status"] != "success":
+        report_run(run, to_stderr=True)
+    print_urls(session, stack)
+
+
+def _fetch_cause(session: Session, stack: str, run_id: str) -> FailureCause | None:
+    """Return the root cause of a failed run; None from older nodes, and if another run has followed."""
+    found = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("cause")
+    return typed(found, FailureCause) if found and found["run_id"] == run_id else None

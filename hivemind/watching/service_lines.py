@@ -1,0 +1,162 @@
+"""Shows the services of a deploy: one updating line each at a terminal, otherwise a line for each piece of news."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+import click
+
+from hivemind.deploying.stack_deploy import ServiceProgress, StackDeploy
+from hivemind.terminal.remarks import warn
+from hivemind.terminal.status_lines import Draw, Mark, StatusLine, is_interactive, show_status_lines
+from hivemind.terminal.terminal_text import escape_controls
+
+_STAGES = {
+    "queued": "queued",
+    "finishing": "removing old services, and moving their ports and domains",
+    "rolling_back": "rolling back",
+}
+_ADOPTION_STAGES = {"queued": "", "finishing": "switching the traffic to the stack"}
+_MARKS: dict[str, Mark] = {"ready": "good", "failed": "bad", "paused": "quiet"}
+_SERVICES = ("app", "job")
+_DONE = {"create": "created", "update": "updated", "delete": "deleted"}
+_BRIEF_STEPS = re.compile(r"(starting|stopping|restarting|updating|deployment \w+)( \(.*\))?")
+"""Matches the short steps before and after a rollout, which are no news once the service has a line."""
+_EXIT = re.compile(r"(?:^|(?<=; ))exited with code [1-9]\d*")
+_NUMBER = re.compile(r"(\d+ of \d+)|\d+")
+_MOST_NAMED = 3
+
+
+class ServiceLines:
+    """The state of each service as last shown. `draw` is None if standard error is not a terminal."""
+
+    def __init__(self, draw: Draw | None) -> None:
+        self._draw = draw
+        self._lines: dict[tuple[str, str], StatusLine] = {}
+        self._footer = ""
+        self._printed: dict[str, set[str]] = {}
+
+    def show_deploy(self, deploy: StackDeploy) -> None:
+        """Show the deploy's stage and services. The reason of a failure is left to the final report."""
+        self._show_stage(deploy)
+        verdicts = _list_verdicts(deploy)
+        for service in deploy.services:
+            if service.name not in verdicts:
+                self._set(service.kind, _describe_service(service))
+        kinds = {each.name: each.kind for each in deploy.changes if each.kind in _SERVICES}
+        for name, line in verdicts.items():
+            self._set(kinds.get(name, "app"), line)
+        self._redraw()
+        for text in deploy.warnings:
+            warn(text)
+
+    def show_app(self, app: Mapping[str, Any]) -> None:
+        """Show the last line of an app. A deploy that has ended no longer reports its services."""
+        ready = app["replicas"] if app["status"] == "completed" else app["running_replicas"]
+        word = app["status"] if app["replicas"] else "stopped"
+        mark: Mark = "good" if word in ("running", "completed", "stopped") else "quiet"
+        self._set("app", StatusLine(app["name"], mark, _add_counts(word, ready, app["replicas"])))
+
+    def finish(self, deploy: StackDeploy) -> None:
+        """At a terminal, replace the lines that would be outdated, and add the other changes of a successful deploy."""
+        if self._draw is None:
+            return
+        verdicts, changed = _list_verdicts(deploy), {each.name for each in deploy.changes if each.change != "none"}
+        for key, line in self._lines.items():
+            if line.name in verdicts:
+                continue
+            if deploy.status == "rolled_back" and line.name in changed:
+                self._lines[key] = StatusLine(line.name, "quiet", "rolled back")
+            elif line.mark == "busy" and deploy.status == "succeeded":
+                self._lines[key] = StatusLine(line.name, "good", "completed" if key[0] == "job" else "ready")
+            elif line.mark == "busy":
+                self._lines[key] = StatusLine(line.name, "quiet", "not finished")
+        for each in deploy.changes if deploy.status == "succeeded" else ():
+            if each.kind in _SERVICES and each.change in _DONE and (each.kind, each.name) not in self._lines:
+                self._lines[each.kind, each.name] = StatusLine(each.name, "good", _DONE[each.change])
+        self._footer = _describe_other_changes(deploy) if deploy.status == "succeeded" else ""
+        self._redraw()
+
+    def _show_stage(self, deploy: StackDeploy) -> None:
+        stage = _STAGES.get(deploy.status, "")
+        if deploy.adoption is not None:
+            stage = _ADOPTION_STAGES.get(deploy.status, stage)
+        # While the deploy waits for its services, their lines say so. Otherwise the message has the reason.
+        is_waiting = not deploy.is_final and deploy.cause is None
+        if is_waiting and all(each.state == "ready" for each in deploy.services):
+            stage = ": ".join(filter(None, (stage, deploy.message)))
+        self._footer = stage and f"deploy {deploy.number}: {stage}"
+        printed = self._printed.setdefault("", set())
+        if self._draw is None and not any(each.startswith(self._footer) for each in (*printed, "")):
+            printed.add(self._footer)
+            click.echo(escape_controls(self._footer), err=True)
+
+    def _set(self, kind: str, line: StatusLine) -> None:
+        self._lines[kind, line.name] = line
+        # The final report names the services that have failed.
+        if self._draw is None and line.mark != "bad":
+            self._print_news(line)
+
+    def _print_news(self, line: StatusLine) -> None:
+        """Print the clauses of a line that are new. Of its numbers, only that of the ready replicas counts."""
+        printed, news = self._printed.setdefault(line.name, set()), []
+        # If a crash makes the deploy fail, the final report has the exit code.
+        for clause in _EXIT.sub("crashed", line.text).split("; "):
+            key = "watching" if clause.startswith("watching ") else _NUMBER.sub(r"\1", clause)
+            if key not in printed and not (printed and _BRIEF_STEPS.fullmatch(clause)):
+                news.append(clause)
+            printed.add(key)
+        if news:
+            click.echo(escape_controls(f"{line.name}: {'; '.join(news)}"), err=True)
+
+    def _redraw(self) -> None:
+        if self._draw is not None:
+            self._draw(list(self._lines.values()), self._footer)
+
+
+@contextmanager
+def show_service_lines() -> Iterator[ServiceLines]:
+    if not is_interactive():
+        yield ServiceLines(None)
+        return
+    with show_status_lines() as draw:
+        yield ServiceLines(draw)
+
+
+def lower_first(text: str) -> str:
+    return text[:1].lower() + text[1:] if text[1:2].islower() else text
+
+
+def _describe_service(service: ServiceProgress) -> StatusLine:
+    if service.state == "failed":
+        return StatusLine(service.name, "bad", "failed")
+    text = lower_first(service.message)
+    # The message of a rollout has its own counts.
+    if service.state != "waiting" or service.deployment_id is None:
+        text = _add_counts(text, service.ready, service.wanted)
+    return StatusLine(service.name, _MARKS.get(service.state, "busy"), text)
+
+
+def _add_counts(text: str, ready: int, wanted: int) -> str:
+    """While an app is scaled down, more replicas are ready than wanted, which is no measure of progress."""
+    return f"{text} ({ready} of {wanted})" if wanted and ready <= wanted else text
+
+
+def _list_verdicts(deploy: StackDeploy) -> dict[str, StatusLine]:
+    """Return the lines of the services that have failed or are blocked, by name."""
+    if (cause := deploy.cause) is None or cause.service is None:
+        return {}
+    failed = (StatusLine(name, "bad", "failed") for name in (cause.service, *cause.also_failed))
+    blocked = (StatusLine(name, "quiet", f"blocked by {cause.service}") for name in cause.blocked)
+    return {line.name: line for line in (*failed, *blocked)}
+
+
+def _describe_other_changes(deploy: StackDeploy) -> str:
+    """Return a text such as ``created volume data, updated config-file nginx.conf``."""
+    others = (each for each in deploy.changes if each.kind not in _SERVICES and each.change in _DONE)
+    texts = [f"{_DONE[each.change]} {each.kind} {each.name}" for each in others]
+    more = f" and {len(texts) - _MOST_NAMED} more" if len(texts) > _MOST_NAMED else ""
+    return ", ".join(texts[:_MOST_NAMED]) + more

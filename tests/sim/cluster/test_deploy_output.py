@@ -1,0 +1,109 @@
+"""A deploy leaves a few lines on a terminal, repeats nothing in a pipe, and reports a failure once."""
+
+from __future__ import annotations
+
+import json
+import time
+
+import pytest
+
+from runtime.health import sockets
+from tests.sim.cluster import test_repeated_deploys, test_stack_history
+from tests.sim.cluster.test_measured_states import inspect_sockets, listen
+from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, service
+from tests.support.screen import run_at_terminal
+
+pytestmark = pytest.mark.slow
+stack, blog = test_repeated_deploys.stack, test_stack_history.blog
+
+ERROR = "relation exists"
+CHECK = f"test $$MODE != bad || echo {ERROR}; test $$MODE != bad || exit 3"
+
+
+@pytest.fixture
+def one(simulate, monkeypatch):
+    monkeypatch.setattr(sockets, "inspect_sockets", inspect_sockets)
+    return simulate(nodes=1, programs={"listen": listen})
+
+
+def write(stack, *, migrates, mode="good"):
+    first = {"migrate": service(CHECK)} if migrates else {"api": service(f"{CHECK}; sleep 9999", restart="always")}
+    more = {"restart": "always", **({"depends_on": AFTER_MIGRATION} if migrates else {})}
+    check = "" if migrates else f"{CHECK}; "
+    routes = {"x-hivemind": {"routes": [{"domain": "shop.example.com", "port": 80, "tls": "off"}]}}
+    services = {
+        **first,
+        "web": service(f"{check}listen 80", **more, **routes),
+        "worker": service(f"{check}sleep 9999", **more),
+    }
+    stack.write({name: {**each, "environment": {"MODE": f"${{MODE:-{mode}}}"}} for name, each in services.items()})
+
+
+def watch(stack, *words, code=0):
+    returned, lines = run_at_terminal(words, stack.cluster.login_variables(1))
+    assert returned == code, lines
+    return lines
+
+
+def assert_reported_once(text):
+    text = " ".join(text.split())
+    assert (text.count(ERROR), text.count("exited with code 3"), text.count("Next: ")) == (1, 1, 1), text
+
+
+@pytest.mark.parametrize("migrates", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_a_terminal_gets_one_line_for_each_service_and_the_result(stack, migrates):
+    write(stack, migrates=migrates)
+    for words in (("stack", "deploy", "-f", stack.file), ("env", "set", "MODE=new", "--stack", stack.name)):
+        lines = watch(stack, *words)
+        assert len(lines) <= 10, lines
+        assert sum(line.startswith("✔") for line in lines) == 3, lines
+        assert (lines[-2].endswith("succeeded."), lines[-1].startswith("http://shop.example.com")) == (True, True)
+    for words in (("env", "set", "MODE=bad", "--stack", stack.name), ("stack", "wait", stack.name)):
+        lines = watch(stack, *words, code=1)
+        assert len(lines) <= 15, lines
+        assert_reported_once(" ".join(lines))
+        assert "The site is serving." in " ".join(" ".join(lines).split())
+        assert sum("blocked by migrate" in line for line in lines) == 2 * migrates
+    assert_reported_once(" ".join(watch(stack, "stack", "info", stack.name)))
+
+
+def test_a_pipe_gets_no_line_twice_and_the_alerts_are_grouped(stack):
+    write(stack, migrates=False, mode="bad")
+    failed = stack.deploy(code=1)
+    assert_reported_once(failed)
+    time.sleep(20)  # simulated, until each service has its alert
+    alerts = [each for each in json.loads(stack.run("alert", "ls", "-o", "json")) if each["cause"]]
+    assert (len(alerts), all("exited with code 3" in each["message"] for each in alerts)) == (3, True)
+    for words in (("status",), ("alert", "ls")):
+        assert stack.run(*words).count("exited with code 3") == 1
+    stack.run("env", "set", "MODE=good", "--stack", stack.name)
+    for text in (failed, stack.run("env", "set", "MODE=new", "--stack", stack.name)):
+        lines = text.splitlines()
+        assert len(lines) == len(set(lines)) <= 15, text
+
+
+def test_the_services_that_wait_for_a_failed_migration_are_blocked(stack):
+    write(stack, migrates=True, mode="bad")
+    lines = watch(stack, "stack", "deploy", "-f", stack.file, code=1)
+    assert len(lines) <= 15, lines
+    assert_reported_once(" ".join(lines))
+    info = stack.run("stack", "info", stack.name)
+    assert_reported_once(info)
+    assert ("web is blocked" in info, "deploying" in info, "The site is down." in info) == (True, False, True), info
+
+
+@pytest.mark.soak
+def test_a_git_stack_shows_its_build_and_then_the_same_lines(blog):
+    words = ("stack", "deploy", "blog", "--repository", blog.git.url, "--variable", "GREETING=good")
+    blog.push("one")
+    lines = watch(blog, *words)
+    assert lines[-3:] == ["✔ web  running (1 of 1)", "created volume data", "Deploy 1 of stack blog succeeded."]
+    blog.push("two", command=["sh", "-c", f"echo {ERROR}; exit 3"])
+    assert_reported_once(" ".join(watch(blog, *words, code=1)))
+    assert_reported_once(" ".join(watch(blog, "stack", "info", "blog")))
+    blog.git.push("A typo", {"compose.yaml": "services: ["})
+    text = " ".join(watch(blog, *words, code=1))
+    assert (text.count("compose.yaml: line"), "Nothing was deployed." in text) == (1, True), text
+    assert (blog.stack["cause"]["stage"], blog.stack["summary"]["headline"]) == ("config", "The build failed.")
+    assert blog.stack["cause"]["alerts"] == ["pipeline-failed.blog-IN-blog"]
+    watch(blog, "stack", "info", "blog")
