@@ -21,6 +21,7 @@ from api.views.stack_intent import StackManualChange, StackUnapplied, describe_m
 from api.views.stack_layers import StackLayerData
 from api.views.stack_source import StackSource, describe_source
 from api.views.stack_summary import WELL, Observed, StackSummary, summarise_stack
+from api.views.stack_topology import StackMember, describe_topology
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
@@ -97,6 +98,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         durable_responses: whether their guarantee holds now; null if no route has the option.
         unapplied: the commit, domains and settings that were asked for, and that its services lack.
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+        topology: the dependencies, volumes and nodes of its apps and jobs.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
             Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
         cause: the root cause if its last deploy or build has failed; null while another one is in progress.
@@ -112,6 +114,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     manual_changes: list[StackManualChange] = field(default_factory=list)
     data_outside_volumes: list[StackLayerData] | None = None
     cause: StackFailureCause | None = None
+    topology: list[StackMember] = field(default_factory=list)
 
 
 _MOST_URLS = 10
@@ -253,6 +256,10 @@ class StackView:
     @cached_property
     def jobs(self) -> list[JobItem]:
         return [job_item(self._state, job) for job in self._jobs]
+
+    @cached_property
+    def topology(self) -> list[StackMember]:
+        return describe_topology(self._state, self._members)
 
     @cached_property
     def running_apps(self) -> int:

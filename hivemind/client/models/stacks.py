@@ -259,6 +259,23 @@ class StackManualChange(Struct, frozen=True, kw_only=True):
     fields: list[str]
 
 
+class StackMember(Struct, frozen=True, kw_only=True):
+    """An app or job in the topology of its stack.
+
+    Attributes:
+        is_database: whether it is a managed database, or runs the image of a common database server.
+        depends_on: the apps of the same stack that must start before it, such as its added databases.
+        volumes: the named volumes that it mounts.
+        nodes: the nodes with its current containers; empty for a job.
+    """
+
+    name: str
+    is_database: bool
+    depends_on: list[str]
+    volumes: list[str]
+    nodes: list[str]
+
+
 class StackUnapplied(Struct, frozen=True, kw_only=True):
     """Something that a user has asked for, and that the stack's services lack.
 
@@ -291,6 +308,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         durable_responses: whether their guarantee holds now; null if no route has the option.
         unapplied: the commit, domains and settings that were asked for, and that its services lack.
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+        topology: the dependencies, volumes and nodes of its apps and jobs.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
             Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
         cause: the root cause if its last deploy or build has failed; null while another one is in progress.
@@ -321,6 +339,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     manual_changes: list[StackManualChange] = field(default_factory=list)
     data_outside_volumes: list[StackLayerData] | None = None
     cause: StackFailureCause | None = None
+    topology: list[StackMember] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

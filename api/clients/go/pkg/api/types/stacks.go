@@ -235,6 +235,8 @@ type StackDetail struct {
 	DataOutsideVolumes []StackLayerData `json:"data_outside_volumes"`
 	// Cause: the root cause if its last deploy or build has failed; null while another one is in progress.
 	Cause *StackFailureCause `json:"cause"`
+	// Topology: the dependencies, volumes and nodes of its apps and jobs.
+	Topology []StackMember `json:"topology"`
 }
 
 // StackUnapplied is part of what GET /stacks/{stack_name} returns. Something that a user has asked for, and that the
@@ -311,6 +313,19 @@ type StackNextStep struct {
 	Summary string `json:"summary"`
 	// Engine: the database to add, for add_database.
 	Engine string `json:"engine"`
+}
+
+// StackMember is an app or job in the topology of its stack.
+type StackMember struct {
+	Name string `json:"name"`
+	// IsDatabase: whether it is a managed database, or runs the image of a common database server.
+	IsDatabase bool `json:"is_database"`
+	// DependsOn: the apps of the same stack that must start before it, such as its added databases.
+	DependsOn []string `json:"depends_on"`
+	// Volumes: the named volumes that it mounts.
+	Volumes []string `json:"volumes"`
+	// Nodes: the nodes with its current containers; empty for a job.
+	Nodes []string `json:"nodes"`
 }
 
 // ComposeFiles is a compose file as it is written.

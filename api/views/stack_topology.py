@@ -1,0 +1,56 @@
+"""How the services of a stack are connected to each other and to volumes, and on which nodes they run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from consensus.model.app import App
+from consensus.model.database import POSTGRES_IMAGES
+from consensus.model.image import repository
+from consensus.model.job import Job
+from consensus.model.namespace import short
+from consensus.store.state import State
+
+_OTHER_DATABASES = frozenset({"mariadb", "mongo", "mysql", "redis", "valkey"})
+
+
+class StackMember(Struct, frozen=True, kw_only=True):
+    """An app or job in the topology of its stack.
+
+    Attributes:
+        is_database: whether it is a managed database, or runs the image of a common database server.
+        depends_on: the apps of the same stack that must start before it, such as its added databases.
+        volumes: the named volumes that it mounts.
+        nodes: the nodes with its current containers; empty for a job.
+    """
+
+    name: str
+    is_database: bool
+    depends_on: list[str]
+    volumes: list[str]
+    nodes: list[str]
+
+
+def describe_topology(state: State, members: Sequence[App | Job]) -> list[StackMember]:
+    keys = {each.name for each in members}
+    return [
+        StackMember(
+            name=short(member.name),
+            is_database=isinstance(member, App) and _is_database(member),
+            depends_on=[short(each.app) for each in member.spec.depends_on if each.app in keys],
+            volumes=sorted({short(mount.name) for mount in member.spec.all_volumes}),
+            nodes=_list_nodes(state, member) if isinstance(member, App) else [],
+        )
+        for member in members
+    ]
+
+
+def _is_database(app: App) -> bool:
+    image = repository(app.spec.image).rpartition("/")[2]
+    return bool(app.spec.database or POSTGRES_IMAGES.fullmatch(image)) or image in _OTHER_DATABASES
+
+
+def _list_nodes(state: State, app: App) -> list[str]:
+    return sorted({task.node_id for task in state.list_app_tasks(app.name) if task.wanted and task.node_id})
