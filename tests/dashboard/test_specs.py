@@ -125,6 +125,29 @@ def test_events_lead_to_pages_that_exist(open_page: Any) -> None:
     assert page.evaluate(described, {"type": "app_created", "data": {"name": "shop/web"}}) == "apps/web?namespace=shop"
 
 
+def test_the_git_form_reads_branch_pages_and_names_its_own_fields(open_page: Any) -> None:
+    page = open_page()
+    load_modules(page)
+    module = "(await import('/pages/new-stack/repository.js'))"
+    read = f"""async (url) => {{
+      const {{ parseBranchPage, splitBranch }} = {module}, found = parseBranchPage(url);
+      return found && [found.repository, ...Object.values(splitBranch(found.rest, ["main", "fix/login"]))];
+    }}"""
+    repository = "https://git.test/ann/shop"
+    places = {
+        "": None,
+        ".git": None,
+        "/tree/main": [repository, "main", ""],
+        "/-/tree/main/api?ref_type=heads": [repository, "main", "api"],
+        "/src/branch/fix/login/apps/web/": [repository, "fix/login", "apps/web"],
+    }
+    assert {end: page.evaluate(read, repository + end) for end in places} == places
+    error = "repository_url: the repository does not exist, or it requires credentials: set repository_secret"
+    assert page.evaluate(f"async (error) => {module}.nameFields(error)", error) == (
+        "Repository URL: the repository does not exist, or it requires credentials: enter an access token or SSH key"
+    )
+
+
 def test_a_policy_is_written_as_text(open_page: Any, cluster: Any) -> None:
     page = open_page("network/policies")
     page.get_by_role("button", name="New policy").click()

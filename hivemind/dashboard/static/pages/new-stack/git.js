@@ -11,6 +11,7 @@ import { SecretField } from "../../parts/secret-field.js";
 import { Problem, prose } from "../../parts/state.js";
 import { DomainField, NameField, ServiceField, VariablesField, checkName, isDatabaseUrl, readVariables, suggestName, useDatabases, useDomain, useFirstSettings } from "./common.js";
 import { GeneratedDockerfile } from "./dockerfile.js";
+import { nameFields, parseBranchPage, splitBranch } from "./repository.js";
 
 export const FORMATS = [["auto", "Detect"], ["dockerfile", "Dockerfile, or a generated one"], ["compose", "Compose file"], ["helm", "Helm chart"], ["kubernetes", "Kubernetes manifests"]];
 const BUILT = ["dockerfile", "static", "node", "python"];
@@ -32,7 +33,8 @@ export function GitForm() {
   const { attempt, busy, error } = useAttempt();
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
 
-  const url = values.url.trim();
+  const branchPage = parseBranchPage(values.url.trim());
+  const url = branchPage?.repository ?? values.url.trim();
   // Another repository has its own default branch.
   const source = { repository_url: url, repository_secret: values.secret.trim() || null, branch: branch?.url === url ? branch.name.trim() : "", path: values.path.trim(), format: values.format };
   const found = read?.key === JSON.stringify([source, build.change]) ? read.found : null;
@@ -54,9 +56,13 @@ export function GitForm() {
     setName(stack);
     await prepare();
     const { has_build_settings: hasBuildSettings } = await checkName(stack);
-    const answer = await post(`/stacks/${part(stack)}/inspect`, { ...source, format, build: hasBuildSettings ? build.change : {} });
+    const send = (/** @type {object} */ place) => post(`/stacks/${part(stack)}/inspect`, { ...source, ...place, format, build: hasBuildSettings ? build.change : {} });
+    const place = branchPage && splitBranch(branchPage.rest, branchPage.rest.includes("/") ? (await send({ branch: "", path: "" })).branches : []);
+    const path = source.path || (place?.path ?? "");
+    const answer = await send({ ...place, path });
+    if (place) reset({ ...values, url, path, format });
     setBranch({ url, name: answer.branch });
-    setRead({ key: JSON.stringify([{ ...source, branch: answer.branch, format }, build.change]), found: answer, hasBuildSettings });
+    setRead({ key: JSON.stringify([{ ...source, branch: answer.branch, path, format }, build.change]), found: answer, hasBuildSettings });
     setPort(String(answer.web_ports[0]?.port ?? ""));
     setTarget("0");
     databases.suggest(answer.missing_variables);
@@ -149,7 +155,7 @@ export function GitForm() {
         ${offersBuild && html`<${Check} label="Give secrets to the build" value=${buildsGetSecrets} set=${setBuildsGetSecrets} hint="The install and build steps get the secret variables and database URLs. The image does not keep them." />`}
         <p class="faint">Each push is deployed with your permissions. The cluster polls every minute until you add a webhook.</p>
       <//>`}
-    <${Problem} error=${error} />
+    <${Problem} error=${error && new Error(nameFields(error.message))} />
     <div class="actions"><button type="submit" class="button primary" disabled=${busy || isAmbiguous || (isReady && isPending)}>${isReady ? "Deploy" : busy ? "Reading the repository…" : "Continue"}</button></div>
     <${Command} words=${["stack", "deploy", name.trim() || "NAME", ...flags.filter(([, value]) => value).flat()]} />
   </form>`;
