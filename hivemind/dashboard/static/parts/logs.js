@@ -7,6 +7,7 @@ import { Command } from "./command.js";
 import { Check } from "./form.js";
 import { Icon } from "./icon.js";
 import { useLines } from "./lines.js";
+import { useLogRange } from "./log-range.js";
 
 const MOST = 5000;
 const FIRST = 500;
@@ -43,7 +44,8 @@ export function Logs({ path, parameters = {}, command, tools }) {
   const [wanted, setWanted] = useState("");
   const [wrap, setWrap] = useState(true);
   const [state, setState] = useState("loading");
-  const target = withQuery(path, { ...parameters, follow: true, tail: FIRST, grep: wanted, ignore_case: wanted ? true : undefined });
+  const { fields: range, since, until } = useLogRange();
+  const target = withQuery(path, { ...parameters, follow: true, since, until, tail: since || until ? MOST : FIRST, grep: wanted, ignore_case: wanted ? true : undefined });
 
   useEffect(() => {
     const timer = setTimeout(() => setWanted(search.trim()), 250);
@@ -95,7 +97,7 @@ export function Logs({ path, parameters = {}, command, tools }) {
     };
   }, [target]);
 
-  const words = { loading: "Loading…", open: "Live", ended: "Ended" }[state];
+  const words = { loading: "Loading…", open: until ? "Selected range" : "Live", ended: "Ended" }[state];
   return html`<div class="logs">
     <div class="tools">
       <label class="search">
@@ -103,10 +105,10 @@ export function Logs({ path, parameters = {}, command, tools }) {
         <input type="search" value=${search} placeholder="Search the logs" aria-label="Search the logs" onInput=${(/** @type {any} */ event) => setSearch(event.target.value)} />
         <kbd>/</kbd>
       </label>
-      ${tools}
+      ${range} ${tools}
       <${Check} label="Wrap lines" value=${wrap} set=${setWrap} />
       ${lines.saver(path.split("/")[2])}
-      <span class=${`count status ${state === "open" ? "good" : "quiet"}`} role="status">${words ?? ""}</span>
+      <span class=${`count status ${state === "open" && !until ? "good" : "quiet"}`} role="status">${words ?? ""}</span>
     </div>
     ${!words && html`<p class="problem" role="alert">${state}</p>`}
     ${lines.box({ wrap })}

@@ -1,4 +1,4 @@
-// The logs of all replicas, or of one.
+// The logs of all replicas, including replaced ones, or of one.
 
 import { part } from "../../core/api.js";
 import { html, useState } from "../../core/html.js";
@@ -6,19 +6,17 @@ import { place, setQuery } from "../../core/router.js";
 import { useStore } from "../../core/store.js";
 import { replicaName } from "../../parts/apps.js";
 import { inNamespace } from "../../parts/command.js";
-import { Check } from "../../parts/form.js";
 import { Logs } from "../../parts/logs.js";
 
 /** @param {{app: any}} props */
 export function AppLogs({ app }) {
   const replica = useStore(place).query.get("replica") ?? "";
   const [container, setContainer] = useState("");
-  const [previous, setPrevious] = useState(false);
   const { name, namespace } = app;
   const others = [...(app.init_containers ?? []), ...(app.sidecars ?? [])].map((one) => one.name);
   const path = replica ? `/containers/${part(replica)}/logs` : `/apps/${part(name)}/logs`;
-  const parameters = { ...(replica ? {} : { namespace, previous: previous || undefined }), container };
-  const command = ["logs", replica || name, "--follow", ...(container ? ["--container", container] : []), ...inNamespace(replica ? "" : namespace)];
+  const parameters = { ...(replica ? {} : { namespace, previous: true }), container };
+  const command = ["logs", replica || name, "--follow", ...(replica ? [] : ["--previous"]), ...(container ? ["--container", container] : []), ...inNamespace(replica ? "" : namespace)];
   const tools = html`
     <select aria-label="Replica" value=${replica} onChange=${(/** @type {any} */ event) => setQuery({ replica: event.target.value })}>
       <option value="">All replicas</option>
@@ -30,7 +28,6 @@ export function AppLogs({ app }) {
       <option value="">${name}</option>
       ${others.map((other) => html`<option key=${other} value=${other}>${other}</option>`)}
     </select>`}
-    ${!replica && html`<${Check} label="Removed replicas" value=${previous} set=${setPrevious} />`}
   `;
   return html`<${Logs} path=${path} parameters=${parameters} command=${command} tools=${tools} />`;
 }
