@@ -19,6 +19,36 @@ const BUILD_HINT = "The install and build steps get it as a build secret, which 
 /** @param {string} stack @param {string | null} service */
 const scopeFlags = (stack, service) => ["-n", stack, ...(service ? ["--service", service] : [])];
 
+/** @typedef {{services: string[], variables: any[]}} Group the variables of the same services; of the stack without services */
+
+/**
+ * Lists each variable once, with the services that have its value as `services`. The stack's own group is the first.
+ * @param {any[]} rows the API's, which repeat a variable for each service that gets it @returns {Group[]}
+ */
+function groupVariables(rows) {
+  /** @type {Map<string, any>} */
+  const merged = new Map();
+  const identify = (/** @type {any} */ row, /** @type {string} */ origin) => JSON.stringify([row.name, row.value, origin]);
+  for (const row of rows.filter((one) => !one.service)) merged.set(identify(row, row.unused ? "unused" : "stack"), { ...row, services: [] });
+  for (const row of rows.filter((one) => one.service)) {
+    // Settings and manual changes belong to one service.
+    const isOwn = ["setting", "secret", "manual"].includes(row.source);
+    const key = identify(row, isOwn ? `service ${row.service}` : "files");
+    const same = isOwn ? undefined : (merged.get(identify(row, "stack")) ?? merged.get(key));
+    if (same) same.services.push(row.service);
+    else merged.set(key, { ...row, services: [row.service] });
+  }
+  /** @type {Map<string, Group>} */
+  const groups = new Map([["", { services: [], variables: [] }]]);
+  for (const row of merged.values()) {
+    const services = row.service ? row.services : [];
+    const group = groups.get(services.join()) ?? { services, variables: /** @type {any[]} */ ([]) };
+    group.variables.push(row);
+    groups.set(services.join(), group);
+  }
+  return [...groups.values()];
+}
+
 /** @param {{stack: any}} props */
 export function Variables({ stack }) {
   const { data, error } = useLive(settingsPath(stack.name), { every: 5 });
@@ -26,12 +56,10 @@ export function Variables({ stack }) {
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   const rows = /** @type {any[]} */ (data.variables);
   const isBuilt = isGenerated(stack, data);
-  const services = [...new Set(rows.flatMap((row) => row.service ?? []))];
-  const isInherited = (/** @type {any} */ row) =>
-    Boolean(row.service) && ["files", "template"].includes(row.source) && rows.some((one) => !one.service && !one.unused && one.name === row.name && one.value === row.value);
-  const list = (/** @type {string | null} */ service) =>
-    html`<ul class="entries" aria-label=${service ? `variables of ${service}` : "stack variables"}>
-      ${rows.filter((row) => (row.service ?? null) === service).map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} isInherited=${isInherited(row)} isBuilt=${isBuilt} />`)}
+  const groups = groupVariables(rows);
+  const list = (/** @type {Group} */ { services, variables }) =>
+    html`<ul class="entries" aria-label=${services.length ? `variables of ${services.join(", ")}` : "stack variables"}>
+      ${variables.map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} isBuilt=${isBuilt} />`)}
     </ul>`;
   const reveal =
     rows.some((row) => !row.secret && looksSecret(row.name, row.value)) &&
@@ -40,21 +68,23 @@ export function Variables({ stack }) {
     <${Problem} error=${error} />
     <${Panel} title="Stack variables" actions=${html`${reveal}<${AddVariables} stack=${stack} known=${rows} isBuilt=${isBuilt} />`}>
       <p class="faint">They stand in for the stack's <code>.env</code> file, and every deploy keeps them. A change redeploys the running version, without a build.</p>
-      ${rows.some((row) => !row.service) ? list(null) : html`<p class="nothing">No stack variables.</p>`}
+      ${groups[0].variables.length ? list(groups[0]) : html`<p class="nothing">No stack variables.</p>`}
     <//>
-    ${services.map((service) => html`<${Panel} key=${service} title=${`Service ${service}`}>${list(service)}<//>`)}
+    ${groups.slice(1).map((group) => html`<${Panel} key=${group.services.join()} title=${`${group.services.length > 1 ? "Services" : "Service"} ${group.services.join(", ")}`}>${list(group)}<//>`)}
   `;
 }
 
-/** @param {{stack: any, row: any, reveals: boolean, isInherited: boolean, isBuilt: boolean}} props `isInherited`: whether it has the value of the stack variable of its name */
-function Variable({ stack, row, reveals, isInherited, isBuilt }) {
+/** @param {{stack: any, row: any, reveals: boolean, isBuilt: boolean}} props */
+function Variable({ stack, row, reveals, isBuilt }) {
   const isHidden = row.secret || (!reveals && looksSecret(row.name, row.value));
   const whyUnused = row.service ? "the stack has no such service" : "the files do not use it; edit it to give it to a service";
+  const isPending = stack.unapplied?.some((/** @type {any} */ one) => one.kind === "variable" && one.name === row.name && [row.service, ""].includes(one.service));
   return html`<li>
     <div>
       <p><code><b>${row.name}</b>=${isHidden ? HIDDEN : row.value}</code></p>
-      <p class="faint">${[row.secret && "secret", row.build && "build secret", row.expand && "expanded", row.override_database && "replaces the database's URL", isInherited ? "from the stack variable" : describeSource(row)].filter(Boolean).join(", ")}</p>
+      <p class="faint">${[row.secret && "secret", row.build && "build secret", row.expand && "expanded", row.override_database && "replaces the database's URL", describeSource(row), !row.service && row.services.length > 0 && `used by ${row.services.join(", ")}`].filter(Boolean).join(", ")}</p>
       ${row.unused && html`<p><${Status} of="unused" tone="busy" why=${whyUnused} /></p>`}
+      ${isPending && html`<p><${Status} of="not applied" tone="busy" why="it takes effect with the next build and deploy" /></p>`}
     </div>
     <div class="row-actions">
       ${(row.build || (isBuilt && !row.service && ["setting", "secret", "database"].includes(row.source) && !row.name.startsWith("HIVEMIND_DB_"))) && html`<${BuildSecret} stack=${stack.name} row=${row} />`}
@@ -148,7 +178,7 @@ function EditVariable({ stack, row }) {
   const first = { value: row.value ?? "", secret: row.secret, service: from };
   const save = () => {
     const set = forService(values.service, { variables: { [name]: { value: values.value, secret: values.secret, expand: row.expand || undefined } } });
-    const unset = values.service === from ? {} : forService(from, { variables: { [name]: null } });
+    const unset = values.service === from || row.source !== "setting" ? {} : forService(from, { variables: { [name]: null } });
     return patch(settingsPath(stack.name), { ...unset, ...set, services: { ...unset.services, ...set.services } });
   };
   const isSetting = row.source === "setting";
@@ -156,5 +186,6 @@ function EditVariable({ stack, row }) {
     command=${["env", "set", ...(values.secret ? [name, "--secret"] : [`${name}=${values.value}`]), ...(row.expand ? ["--expand"] : []), ...scopeFlags(stack.name, values.service)]}>
     ${field("value", "Value", { type: "area", required: row.secret, hint: row.secret ? "The current value cannot be shown. Enter the new one." : row.expand ? "Each deploy fills in the variables that it names." : "Used as written, without quotes.", more: { rows: 2, autofocus: true } })}
     ${field("secret", "Secret", { hint: SECRET_HINT })} ${isSetting && field("service", "For", { as: Scope, stack })}
+    ${!isSetting && row.service && row.services.length > 1 && field("service", "For", { type: "choice", options: row.services.map((/** @type {string} */ one) => [one, `Service ${one}`]) })}
   <//>`;
 }
