@@ -141,9 +141,9 @@ def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
     # Until the page has reloaded the stack, it shows the success of the first deploy.
     wait_until(is_deployed, 60, "the second deploy", poll_s=0.2)
     expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
+    open_tab(page, "Settings")
     stop_and_start(page)
 
-    open_tab(page, "Settings")
     page.get_by_role("button", name="Delete").click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     expect(page.get_by_text("No stacks yet.")).to_be_visible()
@@ -170,20 +170,24 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     open_tab(page, "Data")
     expect(page.get_by_role("table", name="volumes").get_by_role("link").first).to_have_text("rows")
     open_tab(page, "Overview")
-    expect(page.get_by_role("table", name="jobs").get_by_role("link")).to_have_text(["dump"])
+    services = page.get_by_role("list", name="services").get_by_role("link")
+    expect(services).to_contain_text(["api", "Uses rows", "dump"])
 
-    page.get_by_role("table", name="services").get_by_role("link", name="api").click()
-    expect(page.locator(".about").get_by_role("link")).to_have_text("wiki")
+    services.first.click()
+    page.wait_for_url("**/stacks/wiki/services/api")
+    expect(page.get_by_role("heading", level=1)).to_have_text("wiki")
+    assert not faults(page)
     page.get_by_role("button", name="Delete").click()
     expect(page.get_by_role("note")).to_contain_text("next deploy creates it again")
     page.get_by_role("link", name="its files").click()
     deploy(bad)
     expect(result).to_contain_text("Deploy failed")
     load(page, page.url)
-    for text in ("Deploy failed", "exited with code 3", MARKUP, "The previous version is running", "Next step"):
+    for text in ("Deploy failed", "exited with code 3", MARKUP, "Rolled back to the previous deploy", "Next step"):
         expect(result).to_contain_text(text)
-    expect(page.locator(".deploy-log")).to_contain_text("api  deployment failed")
     expect(page.locator("header.page")).to_contain_text("deploy failed")
+    shown = page.get_by_role("main").inner_text()
+    assert (shown.count("exited with code 3"), shown.count(MARKUP), shown.count("hivemind ")) == (1, 1, 0)
     assert not faults(page)
 
     open_tab(page, "Settings")
@@ -223,7 +227,7 @@ def test_a_failed_deploy_names_the_missing_image(browser: Browser, docker_host: 
         expect(page.locator(".plan")).to_contain_text("image not found")
         expect(page.locator(".plan del").first).to_contain_text(f"- image: {BUSYBOX_IMAGE}")
         page.get_by_role("button", name="Deploy", exact=True).click()
-        for text in ("Deploy failed", f"previous version is running: {BUSYBOX_IMAGE}", "Correct the image's name"):
+        for text in ("Deploy failed", "Rolled back to the previous deploy", "Correct the image's name"):
             expect(result).to_contain_text(text)
 
 

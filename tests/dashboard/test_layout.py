@@ -29,6 +29,7 @@ HERE = f"?namespace={STACK}"
 STACK_TABS = ("", "deploys", "deploys/1", "variables", "domains", "data", "logs", "settings")
 OWN_PAGES = [
     *(f"stacks/{STACK}/{tab}" for tab in STACK_TABS),
+    f"stacks/{STACK}/services/{APP}",
     *(f"apps/{APP}{tab}{HERE}" for tab in ("", "/requests", "/revisions", "/settings")),
     *(f"volumes/{VOLUME}{tab}{HERE}" for tab in ("", "/files")),
     f"apps/{APP}-that-crashes{HERE}",
@@ -238,6 +239,8 @@ def test_a_project_leads_to_its_gaps_its_schedule_and_its_maintenance(open_wide,
     expect(page.get_by_role("listitem").filter(has_text=f"Volume {VOLUME}").first).to_contain_text(
         "all its data is lost"
     )
+    expect(page.get_by_text("run at least three nodes")).to_have_count(1)
+    expect(page.locator(".panel", has_text="What stops if a node fails").locator(".status.bad")).to_have_count(0)
     visit(page, f"domains/{DOMAIN}")
     page.get_by_role("button", name="Begin maintenance").click()
     page.get_by_role("dialog").get_by_role("button", name="Begin maintenance").click()

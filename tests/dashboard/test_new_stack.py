@@ -104,7 +104,7 @@ def test_two_candidates_are_a_question_and_a_failed_build_is_corrected(site, pag
     fill(page, {"Variables": "API_TOKEN=s3cret-token"})
     page.get_by_label("Give secrets to the build").check()
     click(page, "Deploy")
-    expect(page.locator("header.page")).to_contain_text("exit code 7", timeout=RUN_MS)
+    expect(page.locator(".cause")).to_contain_text("exit code 7", timeout=RUN_MS)
 
     open_tab(page, "Settings")
     click(page, "Edit the build")

@@ -103,6 +103,17 @@ class Break(NamedTuple):
     """The app whose page must say the same; empty for a break that only an alert shows."""
 
 
+DEPLOY_STEPS = {
+    "port": "Check the service's port",
+    "command": "or command",
+    "variable": "Correct the variable",
+    "memory": "memory limit",
+    "late-crash": "deploy again",
+    "migration": "Correct the variable",
+}
+"""The cluster's next step for a failed deploy, where the service's own page has other words."""
+
+
 CRASH_LATE = service("httpd -p 80; sleep 3; echo cannot find module; exit 1")
 OUTGROW = {"command": ["tail", "/dev/zero"], "mem_limit": "16m"}
 BREAKS = {
@@ -157,17 +168,17 @@ def test_a_break_is_shown_with_its_reason_and_the_next_step(browser: Browser, sh
         if app:
             headline = "Deploy failed" if app == "web" else "Not all services are running"
             expect(result).to_contain_text(headline, timeout=LONGEST_MS)
-            expect(result.locator(".outcome")).to_contain_text(reason)
-            expect(result.locator(".next")).to_contain_text([step])
+            expect(result).to_contain_text(reason)
+            expect(result.locator(".next")).to_contain_text([DEPLOY_STEPS.get(name, step)])
         else:
             expect(page.locator(".alerts")).to_contain_text(reason, timeout=LONGEST_MS)
             expect(page.locator(".alerts")).to_contain_text(step)
         if app == "web":
-            expect(result).to_contain_text(f"The previous version is running: {BUSYBOX_IMAGE}")
+            expect(result).to_contain_text("The site is serving")
         assert not faults(page)
 
         if app:
-            result.get_by_role("heading").get_by_role("link", name=app).click()
+            page.get_by_role("list", name="services").get_by_text(app, exact=True).click()
             expect(page.get_by_role("table", name="replicas")).to_be_visible()
             expect(whole).to_contain_text(reason)
             expect(page.locator(".next")).to_contain_text(step)

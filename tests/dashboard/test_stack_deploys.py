@@ -55,7 +55,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
 
     open_tab(page, "Settings")
     deploy(page, api=service(2), front=BROKEN)
-    for text in ("Deploy failed and was rolled back", "exited with code 3", MARKUP):
+    for text in ("Deploy failed", "Rolled back to the previous deploy", "exited with code 3", MARKUP):
         expect(result).to_contain_text(text)
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
     assert not faults(page)
@@ -105,7 +105,7 @@ def test_broken_settings_of_a_catalogue_app_are_rolled_back_as_a_whole(open_page
         try:
             for query, release, verb, headline in (
                 ("", "1", "Install", "Deploy succeeded"),
-                (f"?stack={stack}", "2", "Update", "Deploy failed and was rolled back"),
+                (f"?stack={stack}", "2", "Update", "Rolled back to the previous deploy"),
             ):
                 page = open_page(f"catalog/templates/shops/store{query}")
                 page.get_by_label("RELEASE").fill(release)

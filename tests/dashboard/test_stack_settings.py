@@ -62,6 +62,8 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
         wait_for_deploy(2)
         expect(variables).to_contain_text([f"GREETING={MARKUP}", "secret, set here", "secret, set here"])
         expect(variables.filter(has_text="unused")).to_contain_text(["LICENSE", "STRIPE_KEY"])
+        expect(page.get_by_role("listitem").filter(has_text="GREETING=")).to_contain_text(["used by web"])
+        expect(page.get_by_text("GREETING", exact=True)).to_have_count(1)
         assert not re.search("sk_live_1234|gold-5678", page.content())
         assert not faults(page)
 
@@ -190,6 +192,33 @@ def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, offi
     expect(dialog).to_contain_text("also removed from the settings")
     click("Delete")
     assert office("/stacks/office/settings", after=6)["services"] == []
+
+
+def test_a_volume_is_added_and_logs_include_the_replaced_container(open_page: Any, office: Any, cluster: Any) -> None:
+    with cluster.client(1) as client:
+        for number in (2, 3):
+            change = {"services": {"web": {"patch": {"args": ["sh", "-c", f"echo deploy {number}; exec sleep 600"]}}}}
+            client.patch("/api/stacks/office/settings", json=change).raise_for_status()
+            office("/stacks/office", after=number)
+    page = open_page("stacks/office/logs")
+    lines = page.get_by_role("log").locator("span")
+    expect(lines).to_have_text(["deploy 2", "deploy 3"])
+    page.get_by_label("Time range").select_option("Custom range")
+    page.get_by_label("To", exact=True).fill("2020-01-01T00:00")
+    expect(page.get_by_text("Selected range")).to_be_visible()
+    expect(lines).to_have_count(0)
+    page.get_by_label("Time range").select_option("Last hour")
+    expect(lines).to_have_text(["deploy 2", "deploy 3"])
+
+    open_tab(page, "Data")
+    page.get_by_role("button", name="Add a volume").click()
+    page.get_by_label("Directory").fill("/app/uploads")
+    assert not faults(page)
+    page.get_by_role("button", name="Add", exact=True).click()
+    (mount,) = office("/apps/web", after=4)["volumes"]
+    assert (mount["name"], mount["mount_path"]) == ("uploads", "/app/uploads")
+    (web,) = office("/stacks/office")["topology"]
+    assert (web["volumes"], len(web["nodes"])) == (["uploads"], 1)
 
 
 @pytest.mark.soak

@@ -76,5 +76,13 @@ const KINDS = { app: "service", service: "load balancer" };
 /** Words that begin with a resource type of the API: "app_created" → "service created". @param {string} kind */
 export const kindName = (kind) => words(kind).replace(/^(app|service)\b/, (word) => KINDS[word]);
 
+/** Rewords a message of the API, which says app and pipeline where the dashboard says service and deploy. @param {string} text */
+export const inStackTerms = (text) =>
+  text
+    .replace(/^App /, "Service ")
+    .replace(/\bapp(?= '[\w./-]+')/g, "service")
+    .replace(/^Pipeline ([\w.-]+)\/\1 failed/, "Deploy of $1 failed")
+    .replace(/^run \d+ of pipeline ([\w.-]+)\/\1: /, "");
+
 /** @param {number} count @param {string} one @param {string} [more] */
 export const plural = (count, one, more = `${one}s`) => `${count.toLocaleString()} ${count === 1 ? one : more}`;

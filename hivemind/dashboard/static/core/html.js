@@ -28,5 +28,11 @@ export const useMemo = untypedHooks.useMemo;
 /** @type {<T>(initial: T) => {current: T}} */
 export const useRef = untypedHooks.useRef;
 
+/** @type {<T>(initial: T) => {Provider: any, value?: T}} */
+export const createContext = untypedPreact.createContext;
+
+/** @type {<T>(context: {Provider: any, value?: T}) => T} */
+export const useContext = untypedHooks.useContext;
+
 /** @type {(report: (error: Error) => void) => [Error | undefined, () => void]} */
 export const useErrorBoundary = untypedHooks.useErrorBoundary;

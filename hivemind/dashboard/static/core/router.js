@@ -24,8 +24,17 @@ export const place = new Store(read());
 /** What the page is about, without its tab. @param {Place} place */
 export const subjectOf = ({ path, query }) => [...path.slice(0, 2), query.get("namespace"), query.get("app")].join("/");
 
-/** The namespace of the row that the page is about, which is in the query (`to`). */
-export const useNamespace = () => useStore(place).query.get("namespace") ?? "default";
+/** The stack whose page is open, if any. @param {Place} place */
+const findOpenStack = ({ path }) => (path[0] === "stacks" ? path[1] : undefined);
+
+/** The pages that also exist within a stack, with their paths there. @type {Record<string, string>} */
+const IN_STACKS = { apps: "services", jobs: "jobs" };
+
+/** The namespace of the row that the page is about: that of the open stack, or the one in the query (`to`). */
+export function useNamespace() {
+  const here = useStore(place);
+  return findOpenStack(here) ?? here.query.get("namespace") ?? "default";
+}
 
 /** Opens a page. @param {string} href relative to the root @param {{replace?: boolean}} [options] */
 export function go(href, { replace = false } = {}) {
@@ -59,11 +68,13 @@ export function setQuery(changes) {
   go(url.href, { replace: true });
 }
 
-/** The URL of a page about a row: `to("apps", app.name, "logs", app.namespace)`. `tab` may have several parts: "runs/7". @param {string} page
- * @param {string} name @param {string} [tab] @param {string} [namespace] */
+/** The URL of a page about a row: `to("apps", app.name, "logs", app.namespace)`. `tab` may have several parts: "runs/7".
+ * On a stack's page, links to its services and jobs stay inside the stack.
+ * @param {string} page @param {string} name @param {string} [tab] @param {string} [namespace] */
 export function to(page, name, tab = "", namespace = "default") {
-  const path = [page, name, ...tab.split("/")].filter(Boolean).map(encodeURIComponent).join("/");
-  return namespace === "default" ? path : `${path}?namespace=${encodeURIComponent(namespace)}`;
+  const isInside = page in IN_STACKS && findOpenStack(place.value) === namespace;
+  const path = [...(isInside ? ["stacks", namespace, IN_STACKS[page]] : [page]), name, ...tab.split("/")].filter(Boolean).map(encodeURIComponent).join("/");
+  return isInside || namespace === "default" ? path : `${path}?namespace=${encodeURIComponent(namespace)}`;
 }
 
 /** Whether the server answers `path` with something else than the dashboard. @param {string} path */

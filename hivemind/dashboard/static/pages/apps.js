@@ -18,22 +18,21 @@ import { NewStackLink } from "./stacks/new-link.js";
 
 const FIELDS = "name,namespace,image,replicas,running_replicas,status,updated_at,ports,domains";
 
-/** The URLs of an app: its domains, and its published ports at this node. `app.urls` are those of its stack, if known. @param {any} app */
-const addressesOf = (app) => [
-  ...(app.domains ?? []).filter((/** @type {string} */ domain) => !domain.startsWith("*")).map((/** @type {string} */ domain) => app.urls?.find((/** @type {string} */ url) => url.split("/")[2] === domain) ?? `https://${domain}`),
+/** The URLs of an app: its domains, and its published ports at this node. @param {any} app @returns {string[]} */
+export const listAddresses = (app) => [
+  ...(app.domains ?? []).filter((/** @type {string} */ domain) => !domain.startsWith("*")).map((/** @type {string} */ domain) => `https://${domain}`),
   ...portRanges(app.ports ?? []).filter((/** @type {any} */ port) => port.host_port && port.protocol === "tcp").map((/** @type {any} */ port) => `http://${pageUrl("").hostname}:${port.host_port}`),
 ];
 
-/** @param {{app: any}} props */
-const Addresses = ({ app }) => {
-  const [first, ...others] = addressesOf(app);
+/** The first URL as a link, and the number of the others. @param {{urls: string[]}} props */
+export const Addresses = ({ urls: [first, ...others] }) => {
   if (!first) return "–";
   return html`<a class="outside" href=${first} target="_blank" rel="noreferrer" title=${[first, ...others].join("\n")}>${first.replace(/^https?:\/\/|\/$/g, "")}<${Icon} name="external" /></a>
     ${others.length > 0 && html` <span class="faint">+${others.length}</span>`}`;
 };
 
 /** @type {import("../parts/table.js").Column[]} */
-export const COLUMNS = [
+const COLUMNS = [
   { title: "Service", value: (app) => app.name, width: "20%" },
   status("Status", "status"),
   {
@@ -42,7 +41,7 @@ export const COLUMNS = [
     value: (app) => app.running_replicas,
     show: (app) => html`<${Meter} part=${app.running_replicas} whole=${app.replicas} label="Running replicas" />`,
   },
-  { title: "Address", value: (app) => addressesOf(app).join(" "), show: (app) => html`<${Addresses} app=${app} />` },
+  { title: "Address", value: (app) => listAddresses(app).join(" "), show: (app) => html`<${Addresses} urls=${listAddresses(app)} />` },
   code("Image", "image", { width: "18%", wide: true }),
   { ...since("Updated", "updated_at"), wide: true },
 ];

@@ -1,7 +1,7 @@
 // The domains of apps, with their certificates and what keeps clients from an answer.
 
 import { part } from "../core/api.js";
-import { exactly, plural } from "../core/format.js";
+import { exactly, inStackTerms, plural } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useLive, useRows } from "../core/live.js";
 import { to } from "../core/router.js";
@@ -17,7 +17,7 @@ import { PageActions } from "./domains/page.js";
 const isRemark = ({ message, certificate }) => certificate?.status === "valid" && message === `certificate: ${certificate.reason}`;
 
 /** @param {{domain: any}} props */
-export const DomainState = ({ domain }) => html`<${Status} of=${domain.status} why=${isRemark(domain) || domain.status === "maintenance" ? "" : domain.message} />`;
+export const DomainState = ({ domain }) => html`<${Status} of=${domain.status} why=${isRemark(domain) || domain.status === "maintenance" ? "" : inStackTerms(domain.message)} />`;
 
 /** A link that leaves the dashboard. @param {{url: string}} props */
 export const Outside = ({ url }) => html`<a class="outside" href=${url} target="_blank" rel="noreferrer">${url}<${Icon} name="external" /></a>`;

@@ -12,7 +12,7 @@ import { Job, stateOf } from "./jobs/job.js";
 import { Run } from "./jobs/run.js";
 
 /** @type {import("../parts/table.js").Column[]} */
-export const COLUMNS = [
+const COLUMNS = [
   { title: "Job", value: (job) => job.name, width: "20%" },
   { title: "Status", value: stateOf, show: (job) => html`<${RunStatus} of=${stateOf(job)} why=${job.skipped} />` },
   since("Last run", "last_run_at"),

@@ -1,7 +1,7 @@
 // Alerts with what to do about them.
 
 import { ApiError, part, post, put } from "../core/api.js";
-import { plural } from "../core/format.js";
+import { inStackTerms, plural } from "../core/format.js";
 import { html, useState } from "../core/html.js";
 import { useRows } from "../core/live.js";
 import { to } from "../core/router.js";
@@ -105,32 +105,70 @@ export function AlertCount() {
   return html`<span class=${open.some((alert) => alert.severity === "critical") ? "badge critical" : "badge"} title=${plural(open.length, "active alert")}>${open.length.toLocaleString()}</span>`;
 }
 
-/** The alerts, and a button for more of them: a lost node may cause hundreds. @param {{rows: any[]}} props */
-export function Alerts({ rows }) {
-  const [shown, setShown] = useState(SHOWN);
+/** Alerts whose cause is already shown, folded. @param {{rows: any[]}} props */
+export function RelatedAlerts({ rows }) {
+  const [isOpen, setOpen] = useState(false);
+  if (!rows.length) return null;
+  return html`<details class="related" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
+    <summary>${plural(rows.length, "related alert")}</summary>
+    ${isOpen && html`<ul class="alerts">${rows.map((alert) => html`<${Alert} key=${alert.id} alert=${alert} />`)}</ul>`}
+  </details>`;
+}
+
+/** The alerts, grouped by their cause, and a button for more of them: a lost node may cause hundreds. @param {{rows: any[], first?: number}} props `first`: how many are shown at first */
+export function Alerts({ rows, first = SHOWN }) {
+  const [shown, setShown] = useState(first);
+  /** @type {Map<string, any[]>} */
+  const groups = new Map();
+  for (const alert of rows) {
+    const key = alert.cause ? `${alert.cause.stack} ${alert.cause.entry}` : alert.id;
+    groups.set(key, [...(groups.get(key) ?? []), alert]);
+  }
   return html`<ul class="alerts">
-    ${rows.slice(0, shown).map((alert) => {
-      const [remedy, page, tab] = REMEDIES[alert.kind] ?? ["", ""];
-      const cause = (page && withoutCommands(alert.message)) || alert.message;
-      const commands = alert.message.slice(cause.length + 2);
-      const isHomeless = alert.kind === "app-failing" && alert.message.includes("no node fits");
-      const name = alert.subject.split("/").at(-1);
-      return html`<li key=${alert.id}>
-        <div>
-          <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${alert.title}</b></p>
-          <p>${prose(cause)}</p>
-          ${remedy && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a node that fits, or lower the service's requirements." : remedy}</p>`}
-          ${commands && html`<details class="more-fields"><summary>On the command line</summary><p>${prose(commands)}</p></details>`}
-          <p class="faint">Started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</p>
-        </div>
-        <div class="actions">
-          ${page && html`<a class="button" href=${name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page}>${tab === "requests" ? "View requests" : "View details"}</a>`}
-          ${!alert.acknowledged_by &&
-          html`<${Action} needs="POST /alerts/{id}/acknowledge" namespace=${alert.namespace || undefined} label="Acknowledge" run=${() => post(`/alerts/${part(alert.id)}/acknowledge`)} />`}
-          <${Action} needs="POST /silences" label="Silence" title="Silence this alert for 2 hours?" about="No notifications are sent for it. It stays visible here." command=${["alert", "silence", alert.id, "--for", "2h"]} run=${() => silence(alert)} done="Alert silenced for 2 hours" />
-        </div>
-      </li>`;
-    })}
+    ${[...groups].slice(0, shown).map(([key, alerts]) => (alerts.length > 1 ? html`<${Group} key=${key} rows=${alerts} />` : html`<${Alert} key=${key} alert=${alerts[0]} />`))}
   </ul>
-  ${rows.length > shown && html`<button type="button" class="turn" onClick=${() => setShown(shown + 5 * SHOWN)}>Show more (${(rows.length - shown).toLocaleString()})</button>`}`;
+  ${groups.size > shown && html`<button type="button" class="turn" onClick=${() => setShown(shown + 5 * SHOWN)}>Show more (${(groups.size - shown).toLocaleString()})</button>`}`;
+}
+
+/** @param {{of: string}} props */
+const Severity = ({ of }) => html`<${Status} of=${of} tone=${of === "critical" ? "bad" : "busy"} />`;
+
+/** The alerts that follow from one failed deploy. @param {{rows: any[]}} props */
+function Group({ rows }) {
+  const { cause, severity } = rows.find((alert) => alert.severity === "critical") ?? rows[0];
+  return html`<li>
+    <div>
+      <p><${Severity} of=${severity} /> <b>Deploy of ${cause.stack} failed</b></p>
+      <p>${prose(withoutCommands(cause.message) || cause.message)}</p>
+    </div>
+    <div class="actions"><a class="button" href=${to("stacks", cause.stack)}>Open the stack</a></div>
+    <${RelatedAlerts} rows=${rows} />
+  </li>`;
+}
+
+/** @param {{alert: any}} props */
+function Alert({ alert }) {
+  const [remedy, page, tab] = REMEDIES[alert.kind] ?? ["", ""];
+  const cause = (page && withoutCommands(alert.message)) || alert.message;
+  const commands = alert.message.slice(cause.length + 2);
+  const isHomeless = alert.kind === "app-failing" && alert.message.includes("no node fits");
+  const name = alert.subject.split("/").at(-1);
+  const href = alert.cause ? to("stacks", alert.cause.stack, `deploys/${alert.cause.entry}`) : name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page;
+  return html`<li>
+    <div>
+      <p>
+        <${Severity} of=${alert.severity} /> <b>${inStackTerms(alert.title)}</b>
+        ${" "}<span class="faint">started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</span>
+      </p>
+      <p>${prose(inStackTerms(cause))}</p>
+      ${remedy && !alert.cause && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a node that fits, or lower the service's requirements." : remedy}</p>`}
+      ${commands && html`<details class="more-fields"><summary>On the command line</summary><p>${prose(commands)}</p></details>`}
+    </div>
+    <div class="actions">
+      ${href && html`<a class="button" href=${href}>${tab === "requests" && !alert.cause ? "View requests" : "View details"}</a>`}
+      ${!alert.acknowledged_by &&
+      html`<${Action} needs="POST /alerts/{id}/acknowledge" namespace=${alert.namespace || undefined} label="Acknowledge" run=${() => post(`/alerts/${part(alert.id)}/acknowledge`)} />`}
+      <${Action} needs="POST /silences" label="Silence" title="Silence this alert for 2 hours?" about="No notifications are sent for it. It stays visible here." command=${["alert", "silence", alert.id, "--for", "2h"]} run=${() => silence(alert)} done="Alert silenced for 2 hours" />
+    </div>
+  </li>`;
 }

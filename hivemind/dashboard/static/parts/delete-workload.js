@@ -2,7 +2,7 @@
 
 import { html } from "../core/html.js";
 import { useResponse } from "../core/live.js";
-import { goAfter } from "../core/router.js";
+import { goAfter, place, to } from "../core/router.js";
 import { may } from "../core/session.js";
 import { Action } from "./dialog.js";
 import { StackNote, findStack } from "./stack-note.js";
@@ -18,7 +18,7 @@ async function planDeletion(kind, spec) {
 
 /** Other props are those of `Action`. @param {{of: import("./workloads.js").Kind, spec: any}} props */
 export function DeleteWorkload({ of, spec, ...action }) {
-  const run = () => goAfter(planDeletion(of, spec).then(apply), of);
+  const run = () => goAfter(planDeletion(of, spec).then(apply), place.value.path[0] === "stacks" ? to("stacks", spec.namespace) : of);
   return html`<${Action} label="Delete" kind="danger" title=${`Delete ${of === "jobs" ? "job " : ""}${spec.name}?`} run=${run} done=${`${spec.name} deleted`} ...${action}>
     ${findStack(spec) && html`<${Effect} of=${of} spec=${spec} />`}
   <//>`;

@@ -1,9 +1,12 @@
 // The frame of a page: where it is, its title, actions, tabs, and the matching command.
 
-import { html } from "../core/html.js";
+import { createContext, html, useContext } from "../core/html.js";
 import { may } from "../core/session.js";
 import { Command } from "./command.js";
 import { Loading, Problem } from "./state.js";
+
+/** Whether a page is shown inside another one, whose header says where it is. */
+export const Nested = createContext(false);
 
 /**
  * @param {object} props
@@ -17,17 +20,19 @@ import { Loading, Problem } from "./state.js";
  * @param {any} [props.children]
  */
 export function Page({ title, up = [], state, about, actions, tabs, command, children }) {
-  return html`<header class="page">
-      ${up.length > 0 &&
+  const isNested = useContext(Nested);
+  return html`<header class=${isNested ? "page nested" : "page"}>
+      ${!isNested &&
+      up.length > 0 &&
       html`<nav class="up" aria-label="Above">${up.map(([name, href]) => html`<a key=${href} href=${href}>${name}</a>`)}</nav>`}
       <div class="line">
-        <h1 tabindex="-1">${title}</h1>
+        ${isNested ? html`<h2>${title}</h2>` : html`<h1 tabindex="-1">${title}</h1>`}
         ${state}
         <div class="actions">${actions}</div>
       </div>
       ${about && html`<p class="about">${about}</p>`}
       ${tabs &&
-      html`<nav class="tabs" aria-label="Parts of this page">
+      html`<nav class="tabs" aria-label=${isNested ? "Parts of this service" : "Parts of this page"}>
         ${tabs.map(({ name, href, here }) => html`<a key=${name} href=${href} aria-current=${here ? "page" : null}>${name}</a>`)}
       </nav>`}
     </header>

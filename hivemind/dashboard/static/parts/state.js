@@ -5,7 +5,7 @@ import { html, useEffect, useState } from "../core/html.js";
 
 const GOOD = "running ready healthy completed alive succeeded success active ok valid resolved done connected online survives";
 const BAD = "failed lost unhealthy critical unreachable rolled_back engine_unavailable disk_full degraded error refused offline";
-const QUIET = "stopped exited scaled_down pending unknown none info acknowledged suspended skipped cancelled canceled left waiting unused disabled";
+const QUIET = "stopped exited scaled_down pending unknown none info acknowledged suspended skipped cancelled canceled left waiting blocked unused disabled";
 
 /** @param {string} status */
 export function tone(status) {

@@ -54,9 +54,9 @@ const isTestable = (backup) => Boolean(backup.last_good_point) || backup.restore
 
 /** @param {{backup: any}} props */
 const Summary = ({ backup }) => html`<${Facts} rows=${[
+    ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
     ["Status", html`<${RunStatus} of=${backup.status} />`],
     ["Progress", backup.total_bytes > 0 && html`<${Meter} part=${backup.done_bytes} whole=${backup.total_bytes} label="Progress" text=${`${bytes(backup.done_bytes)} of ${bytes(backup.total_bytes)}`} />`],
-    ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
     ["Check", backup.last && html`<${CheckStatus} check=${backup.check} />`],
     ["Consistency", backup.consistency],
     ["Next backup", exactly(backup.next_backup_at)],
@@ -78,7 +78,7 @@ export function BackupPanel({ stack }) {
   const { rows, error } = useRows(withQuery("/backups/stacks", { name: stack }), { every: 10 });
   if (!rows?.length) return html`<${Problem} error=${error} />`;
   if (rows[0].status === "unprotected" && !rows[0].last_good_point) {
-    return html`<${Panel} title="Backups" actions=${html`<${SetUpLink} />`}><${Problem} error=${error} /><${NoPolicy} /><//>`;
+    return html`<${Panel} title="Backups" actions=${html`<${SetUpLink} />`}><${Problem} error=${error} /><${Facts} rows=${[["Last good backup", "never"]]} /><${NoPolicy} /><//>`;
   }
   return html`<${Panel} title="Backups" actions=${html`<a class="button" href=${to("backups", stack)}>Back up or restore</a>`}><${Problem} error=${error} /><${Summary} backup=${rows[0]} /><//>`;
 }

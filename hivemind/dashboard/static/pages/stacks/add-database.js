@@ -10,9 +10,12 @@ const NEEDS = "PUT /apps/{app_name}";
 /** @type {Record<string, string>} */
 export const ENGINES = { postgres: "PostgreSQL", mariadb: "MariaDB", redis: "Redis" };
 
-/** @param {{stack: any, databases: string[]}} props `databases`: the names of those that it has */
-export function AddDatabase({ stack, databases }) {
-  const { values, field, reset } = useFields({ engine: "postgres", name: "", variable: "", image: "", all: true });
+/** The names of a stack's services that are database servers. @param {any} stack @returns {string[]} */
+export const listDatabases = ({ topology = [] }) => topology.filter((/** @type {any} */ one) => one.is_database).map((/** @type {any} */ one) => one.name);
+
+/** @param {{stack: any, databases: string[], engine?: string}} props `databases`: the names of those that it has; `engine`: the preselected one */
+export function AddDatabase({ stack, databases, engine: preselected = "postgres" }) {
+  const { values, field, reset } = useFields({ engine: preselected, name: "", variable: "", image: "", all: true });
   const [chosen, setChosen] = useState(/** @type {string[]} */ ([]));
   const { engine, all } = values;
   const [name, variable, image] = [values.name.trim().toLowerCase() || engine, values.variable.trim(), values.image.trim()];
@@ -31,7 +34,7 @@ export function AddDatabase({ stack, databases }) {
   };
   const flags = [["--name", name !== engine && name], ["--variable", variable], ["--image", image], ...(all ? [] : chosen.map((one) => ["--service", one]))];
   const usual = engine === "redis" ? "REDIS_URL" : "DATABASE_URL";
-  return html`<${Action} needs=${NEEDS} namespace=${stack.name} label="Add a database" confirm="Add" kind="primary" opened=${open} done=${`Adding ${name}`} run=${add}
+  return html`<${Action} needs=${NEEDS} namespace=${stack.name} label="Add a database" confirm="Add" opened=${open} done=${`Adding ${name}`} run=${add}
     command=${["database", "add", engine, "-n", stack.name, ...flags.filter(([, value]) => value).flat()]}
     about=${`It gets a generated password and a volume. The connected services restart with its URL in ${variable || usual}, and their migrations run again.`}>
     ${field("engine", "Engine", { type: "choice", options: Object.entries(ENGINES), more: { autofocus: true } })}

@@ -31,6 +31,6 @@ export function Build({ stack }) {
   return html`<${Panel} title="Build" actions=${edit}>
     <p class="faint">These settings correct what is detected in a project without a compose file. The log of each build lists the detected values.</p>
     ${rows.length ? html`<${Facts} rows=${rows} />` : html`<p class="nothing">No build settings.</p>`}
-    ${data.is_build_pending && html`<p class="caution" role="note">The running version was built with other settings. ${source ? "The next deploy" : html`The next <code>hivemind stack deploy</code>`} applies these.</p>`}
+    ${data.is_build_pending && html`<p class="caution" role="note">The running version was built with other settings. ${source ? "The next deploy" : "The next deploy from the project's folder"} applies these.</p>`}
   <//>`;
 }

@@ -17,7 +17,7 @@ const pathOf = ({ stack, name }, end) => withQuery(`/databases/${part(name)}/${e
 export function ConnectDatabase(props) {
   const [isShown, setShown] = useState(false);
   if (!may("GET /databases/{app_name}/login", props.stack)) return null;
-  return html`<button type="button" class="button" onClick=${() => setShown(true)}>Connect</button>
+  return html`<button type="button" class="button primary" onClick=${() => setShown(true)}>Connect</button>
     ${isShown && html`<${Dialog} title=${`Connect to ${props.name}`} wide close=${() => setShown(false)}><${Login} ...${props} /><//>`}`;
 }
 

@@ -5,17 +5,20 @@ import { html } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
+import { NAMESPACE } from "../../parts/columns.js";
 import { Panel } from "../../parts/page.js";
 import { READ_SETTINGS, settingsPath } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status } from "../../parts/state.js";
+import { Table } from "../../parts/table.js";
 import { BackupPanel } from "../backups/stack.js";
 import { columnsOf } from "../volumes.js";
 import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { FOLLOW_DATABASES, Protection as DatabaseProtection } from "../volumes/databases.js";
 import { Schedules } from "../volumes/schedules.js";
-import { AddDatabase, ENGINES, RemoveDatabase } from "./add-database.js";
+import { AddDatabase, ENGINES, RemoveDatabase, listDatabases } from "./add-database.js";
+import { AddVolume } from "./add-volume.js";
 import { ConnectDatabase } from "./connect-database.js";
-import { StackTable, locateRows } from "./contents.js";
+import { locateRows } from "./contents.js";
 import { StackDurability } from "./durability.js";
 import { Protection, Survival } from "./protection.js";
 
@@ -24,19 +27,22 @@ export function Data({ stack }) {
   const { name } = stack;
   const { rows, error } = useRows(locateRows("/volumes", name), FOLLOW_LAGS);
   return html`
-    <${Databases} stack=${stack} />
+    <div class="columns even">
+      <${Databases} stack=${stack} />
+      ${may("GET /backups/stacks", name) && html`<${BackupPanel} stack=${name} />`}
+    </div>
     ${may("GET /volumes", name) &&
-    html`<${Panel} title="Volumes" actions=${html`<${Protection} of=${stack.protection} />`}>
-      <${StackTable} stack=${name} label="volumes" page="volumes" columns=${columnsOf(rows)} rows=${rows?.filter((one) => !one.snapshot)} error=${error} />
+    html`<${Panel} title="Volumes" actions=${html`${stack.protection !== "stateless" && html`<${Protection} of=${stack.protection} />`}<${AddVolume} stack=${stack} volumes=${rows ?? []} />`}>
+      <${Table} plain label="volumes" columns=${columnsOf(rows).filter((one) => one !== NAMESPACE)} rows=${rows?.filter((one) => !one.snapshot)} error=${error}
+        id=${(/** @type {any} */ row) => row.name} href=${(/** @type {any} */ row) => to("volumes", row.name, "", name)} empty=${html`<p class="nothing">No volumes.</p>`} />
     <//>`}
-    ${may("GET /backups/stacks", name) && html`<${BackupPanel} stack=${name} />`}
     ${may("GET /backup-schedules", name) && html`<${Schedules} namespace=${name} />`}
     <${StackDurability} stack=${stack} volumes=${rows ?? []} />
     ${stack.services.length > 0 && html`<${Survival} title="What stops if a node fails" path=${`/stacks/${part(name)}/survival`} namesNodes />`}
   `;
 }
 
-/** Those that were added to the stack, and the managed ones in its files. @param {{stack: any}} props */
+/** Those that were added to the stack, and those in its files. @param {{stack: any}} props */
 function Databases({ stack }) {
   const [seesSettings, seesManaged] = [may(READ_SETTINGS, stack.name), may("GET /databases", stack.name)];
   const settings = useLive(seesSettings ? settingsPath(stack.name) : null, { every: 5 });
@@ -44,7 +50,7 @@ function Databases({ stack }) {
   const error = settings.error ?? managed.error;
   const isLoading = !error && ((seesSettings && !settings.data) || (seesManaged && !managed.rows));
   const [added, states] = [settings.data?.databases, managed.rows].map((rows) => new Map((rows ?? []).map((/** @type {any} */ one) => [one.name, one])));
-  const names = [...new Set([...added.keys(), ...states.keys()])].sort();
+  const names = [...new Set([...added.keys(), ...states.keys(), ...listDatabases(stack)])].sort();
   return html`<${Panel} title="Databases" actions=${seesSettings && html`<${AddDatabase} stack=${stack} databases=${names} />`}>
     <${Problem} error=${error} />
     ${isLoading
@@ -61,8 +67,8 @@ function Database({ stack, name, added, state }) {
   const service = stack.services.find((/** @type {any} */ one) => one.name === name);
   return html`<li>
     <div>
-      <p><a href=${to("apps", name, state ? "database" : "", stack.name)}><b>${name}</b></a> <span class="faint">${ENGINES[added?.engine ?? "postgres"]} ${state?.version}</span></p>
-      <p class="states"><${Status} of=${service?.status ?? "not deployed"} />${state && html`<${DatabaseProtection} database=${state} />`}</p>
+      <p><a href=${to("apps", name, state ? "database" : "", stack.name)}><b>${name}</b></a> <span class="faint">${added || state ? ENGINES[added?.engine ?? "postgres"] : service?.image} ${state?.version}</span></p>
+      <p class="states"><${Status} of=${service?.status ?? "not deployed"} />${state && state.protection !== "none" && html`<${DatabaseProtection} database=${state} />`}</p>
       <p class="faint">${!added ? "from the files" : added.services.length ? html`<code>${added.variable}</code> in ${added.services.join(", ")}` : "not connected to a service"}</p>
     </div>
     ${added &&

@@ -1,4 +1,4 @@
-// The domains of a stack, with their sources and their state.
+// The domains of a stack, with their sources, their state and their visitors.
 
 import { withQuery } from "../../core/api.js";
 import { html } from "../../core/html.js";
@@ -8,6 +8,7 @@ import { may } from "../../core/session.js";
 import { Panel } from "../../parts/page.js";
 import { READ_SETTINGS, RemoveSetting, describeSource, forService, routeName, settingsPath } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status } from "../../parts/state.js";
+import { OF_REQUESTS, Usage } from "../../parts/usage.js";
 import { DomainState, Outside } from "../domains.js";
 import { AddDomain, AddRedirect, findTwin } from "../domains/add.js";
 
@@ -31,7 +32,8 @@ export function Domains({ stack }) {
       ${!rows.length && html`<li class="nothing">No domains. Add one, and every node serves it with automatic HTTPS.</li>`}
       ${rows.map((row) => html`<${Route} key=${`${row.service} ${routeName(row.route)} ${row.route.exact}`} stack=${name} row=${row} domain=${domains.get(row.route.domain)} lacksTwin=${lacksTwin(row)} />`)}
     </ul>
-  <//>`;
+  <//>
+  ${stack.urls.length > 0 && may("GET /history", name) && html`<${Usage} parameters=${{ by: "app", namespace: name }} title="Visitors" only=${OF_REQUESTS} />`}`;
 }
 
 /** @param {{stack: string, row: any, domain: any, lacksTwin: boolean}} props `domain`: undefined until it is served */

@@ -1,21 +1,23 @@
 // The history of a stack: its deploys, failed builds, rollbacks and restores, each with one number and one log.
 
 import { part, post } from "../../core/api.js";
-import { kindName } from "../../core/format.js";
+import { kindName, plural } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
+import { Advice, sentence } from "../../parts/advice.js";
 import { actions, since } from "../../parts/columns.js";
 import { Action } from "../../parts/dialog.js";
 import { Panel } from "../../parts/page.js";
-import { Ago, Loading, Problem, Status, prose } from "../../parts/state.js";
+import { Ago, Loading, Problem, Status } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { StepLog } from "../pipelines/log.js";
-import { CancelDeploy, DeployResult, useDeploy } from "./deploy-result.js";
+import { Cause } from "./cause.js";
+import { CancelDeploy, DeployResult, headlineOf, useDeploy } from "./deploy-result.js";
 import { RollBack } from "./roll-back.js";
 
-const NAMED = 6;
+const NAMED = 3;
 /** By the status of an entry; the others are in progress. @type {Record<string, string>} */
 const TONES = { succeeded: "good", failed: "bad", rolled_back: "bad", cancelled: "quiet", superseded: "quiet" };
 
@@ -24,12 +26,17 @@ const listChanged = (changes) => changes.filter((one) => one.change !== "none");
 
 /** @param {any[]} changes */
 function summarize(changes) {
-  const texts = listChanged(changes).map(({ kind, name, change }) => `${change} ${kind === "app" ? "" : `${kindName(kind)} `}${name}`);
+  // Services come first: secrets and volumes mostly change with them.
+  const sorted = listChanged(changes).sort((one, other) => Number(other.kind === "app") - Number(one.kind === "app"));
+  const texts = sorted.map(({ kind, name, change }) => `${change} ${kind === "app" ? "" : `${kindName(kind)} `}${name}`);
   return [...texts.slice(0, NAMED), ...(texts.length > NAMED ? [`${texts.length - NAMED} more`] : [])].join(", ") || "no changes";
 }
 
-/** @param {any} entry */
-const describe = ({ kind, title }) => (kind === "deploy" ? title : `${kind}: ${title}`);
+/** The title of an entry, with a count in place of a long list of variables. @param {any} entry */
+function describe({ kind, title }) {
+  const short = title.replace(/variable [^\s,]+(, variable [^\s,]+){2,}/g, (/** @type {string} */ list) => plural(list.split(", ").length, "variable"));
+  return kind === "deploy" ? short : `${kind}: ${short}`;
+}
 
 /** @param {{entry: any}} props */
 const Result = ({ entry }) => html`<${Status} of=${entry.status} tone=${TONES[entry.status] ?? "busy"} why=${entry.current ? "current" : ""} />`;
@@ -50,16 +57,16 @@ export function History({ stack }) {
   const { rows, error } = useRows(`/stacks/${part(stack.name)}/history`, { every: 3 });
   /** @type {import("../../parts/table.js").Column[]} */
   const columns = [
-    { title: "Number", value: (one) => Number(one.number ?? Infinity), show: (one) => (one.number ? `#${one.number}` : "next") },
+    { title: "Number", width: "1%", value: (one) => Number(one.number ?? Infinity), show: (one) => (one.number ? `#${one.number}` : "next") },
     { title: "Result", value: (one) => one.status, show: (one) => html`<${Result} entry=${one} />` },
-    { title: "Source", small: true, wraps: true, value: describe },
+    { title: "Source", width: "28%", small: true, wraps: true, value: describe },
     { ...since("Started", "created_at"), small: true },
     { title: "By", wide: true, value: (one) => one.author },
-    { title: "Changes", wraps: true, value: (one) => (one.deploy ? summarize(one.changes) : one.message.split("\n")[0]) },
+    { title: "Changes", width: "24%", wraps: true, value: (one) => (one.deploy ? summarize(one.changes) : one.message.split("\n")[0]) },
     // On phones, the page of an entry has them.
     { ...actions((one) => html`<${Actions} stack=${stack} entry=${one} />`), small: false },
   ];
-  return html`<${Panel} title="Deploys">
+  return html`<${Panel} title="Deploys" kind="history">
     <${Table} plain label="deploys" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => one.id}
       href=${(/** @type {any} */ one) => to("stacks", stack.name, `deploys/${one.id}`)} empty=${html`<p class="nothing">No deploys are recorded yet. The next one will be.</p>`} />
   <//>`;
@@ -76,10 +83,10 @@ const Changes = ({ title, changes }) => html`<${Panel} title=${title} kind="plan
   ${!listChanged(changes).length && html`<p class="faint">No changes.</p>`}
 <//>`;
 
-/** @param {{entry: any}} props */
-const Outcome = ({ entry }) => html`<div class="progress" role="status"><${Result} entry=${entry} /></div>
-  ${entry.message && html`<p class="summary">${prose(entry.message.split("\n")[0])}</p>`}
-  ${entry.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}`;
+/** @param {{stack: any, entry: any}} props */
+const Outcome = ({ stack, entry }) => html`
+  ${stack.cause?.entry === entry.id ? html`<${Cause} stack=${stack} cause=${stack.cause} />` : entry.message && html`<p class="summary">${sentence(entry.message.split("\n")[0])}</p>`}
+  ${entry.warnings.map((/** @type {string} */ text) => html`<${Advice} key=${text} stack=${stack.name} text=${text} />`)}`;
 
 /** @param {{stack: any, id: string}} props */
 export function HistoryEntry({ stack, id }) {
@@ -91,18 +98,20 @@ export function HistoryEntry({ stack, id }) {
   const title = html`${name} <span class="faint">${entry.author && `by ${entry.author}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
   return html`<${Panel} title=${title} kind="rollout" actions=${html`<${Actions} stack=${stack} entry=${entry} />`}>
       <${Problem} error=${error} />
-      ${deploy ? html`<${DeployResult} stack=${stack} deploy=${deploy} />` : html`<${Outcome} entry=${entry} />`}
+      <div class="progress" role="status">${deploy ? html`<${Status} of=${headlineOf(deploy)[0]} tone=${headlineOf(deploy)[1]} />` : html`<${Result} entry=${entry} />`}</div>
+      ${deploy ? html`<${DeployResult} stack=${stack} deploy=${deploy} />` : html`<${Outcome} stack=${stack} entry=${entry} />`}
     <//>
     ${deploy && html`<${Changes} title="Changes" changes=${deploy.changes} />`}
     ${deploy && listChanged(deploy.rollback_changes).length > 0 && html`<${Changes} title="Rolled back" changes=${deploy.rollback_changes} />`}
     ${may("GET /apps/{app_name}/logs", stack.name) && html`<${StepLog} path=${`${path}/log`} step="" command=${["stack", "logs", stack.name, "--entry", entry.id, "--follow"]} />`}`;
 }
 
-/** The build or restore that the stack's status is about. @param {{stack: any}} props */
-export function LastEntry({ stack }) {
-  const { data: entry, error } = useLive(`/stacks/${part(stack.name)}/history/${part(stack.summary.entry)}`, { every: 3 });
+/** The build or restore that the stack's status is about. @param {{stack: any, id: string, children?: any}} props */
+export function LastEntry({ stack, id, children }) {
+  const { data: entry, error } = useLive(`/stacks/${part(stack.name)}/history/${part(id)}`, { every: 3 });
   if (!entry) return html`<${Problem} error=${error} />`;
-  const title = html`Last ${entry.kind} <span class="faint">${entry.number && `#${entry.number}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
+  const title = html`<span role="status"><${Status} of=${`${entry.kind[0].toUpperCase()}${entry.kind.slice(1)} ${entry.status === "building" ? "in progress" : entry.status}`} tone=${TONES[entry.status] ?? "busy"} /></span>
+    <span class="faint">${entry.number && `#${entry.number}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
   const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `deploys/${entry.id}`)}>View the log</a>`;
-  return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} entry=${entry} /><//>`;
+  return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} stack=${stack} entry=${entry} />${children}<//>`;
 }

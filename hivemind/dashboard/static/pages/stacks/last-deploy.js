@@ -1,27 +1,25 @@
 // The progress and the result of a stack's last deploy. All comes from the cluster, wherever the deploy was started.
 
-import { part, withQuery } from "../../core/api.js";
-import { described } from "../../core/events.js";
-import { timeOfDay } from "../../core/format.js";
+import { part } from "../../core/api.js";
 import { html } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
+import { CommandButtons, sentence } from "../../parts/advice.js";
 import { replicaName } from "../../parts/apps.js";
 import { Panel } from "../../parts/page.js";
-import { Ago, Problem, Status, prose } from "../../parts/state.js";
+import { Ago, Problem, Status } from "../../parts/state.js";
 import { findFailingReplica, useLastLines } from "../app/last-lines.js";
 import { NextStep, StepAfterRollout } from "../app/next-step.js";
 import { FailedReplicas } from "../app/rollout.js";
-import { CancelDeploy, DeployResult, SHOWN, headlineOf, useDeploy } from "./deploy-result.js";
+import { ServiceNames } from "./cause.js";
+import { CancelDeploy, DeployResult, ProgressBar, headlineOf } from "./deploy-result.js";
 import { findRolledBackDraft } from "./drafts.js";
 import { LastEntry } from "./history.js";
+import { shortHash } from "./source.js";
 
-const SETTLED = ["running", "completed", "scaled_down"];
+export const SETTLED = ["running", "completed", "scaled_down"];
 const ABANDONED = ["failed", "rolling_back", "rolled_back"];
-const LOG_LINES = 200;
-/** The most services that a request for events names. With more, events are selected here. */
-const NAMED = 50;
 
 /**
  * @typedef {object} Step what the deploy does to one service
@@ -70,45 +68,66 @@ const RESULTS = {
 /** Whether the last deploy is open, or has ended without success. @param {any} stack */
 const isUnsuccessful = (stack) => Boolean(stack.last_deploy) && stack.last_deploy.status !== "succeeded";
 
-/** After a success, and for a deploy that an earlier version did not record, the services tell the state. @param {{stack: any}} props */
-export function LastDeploy({ stack }) {
-  const { entry } = stack.summary;
-  if (entry && entry !== String(stack.last_deploy?.number)) return html`<${LastEntry} stack=${stack} />`;
-  return isUnsuccessful(stack) ? html`<${RecordedDeploy} stack=${stack} />` : stack.services.length > 0 && html`<${ServiceStates} stack=${stack} />`;
+/**
+ * After a success, and for a deploy that an earlier version did not record, the services tell the state.
+ * @param {{stack: any, deploy: any, children?: any}} props `deploy`: the last one, once it is loaded
+ */
+export function LastDeploy({ stack, deploy, children }) {
+  const entry = stack.cause?.entry || stack.summary.entry;
+  if (entry && entry !== String(stack.last_deploy?.number)) return html`<${LastEntry} stack=${stack} id=${entry}>${children}<//>`;
+  if (isUnsuccessful(stack)) return deploy && html`<${RecordedDeploy} stack=${stack} deploy=${deploy}>${children}<//>`;
+  return stack.services.length > 0 && html`<${ServiceStates} stack=${stack} deploy=${deploy}>${children}<//>`;
 }
 
-/** @param {{stack: any}} props */
-function RecordedDeploy({ stack }) {
-  const { data: deploy, error } = useDeploy(stack.name, stack.last_deploy.number);
-  const { steps } = useSteps(stack);
-  if (!deploy) return html`<${Problem} error=${error} />`;
-  const isNamed = (/** @type {Step} */ step) => deploy.failures.some((/** @type {any} */ one) => one.name === step.service.name);
+/** @param {{stack: any, deploy: any, headline: string, tone: string, children?: any}} props */
+function DeployPanel({ stack, deploy, headline, tone, children }) {
+  const { source } = stack;
+  const commit = deploy?.source.commit;
+  const title = html`<span role="status"><${Status} of=${headline} tone=${tone} /></span>
+    <span class="faint">
+      ${deploy && `#${deploy.number} by ${deploy.author}, `}<${Ago} at=${deploy?.created_at ?? stack.deployed_at} />
+      ${commit && `, commit ${shortHash(commit)} ${commit === source?.commit_hash ? source.commit_message : ""}`}
+    </span>`;
+  const actions = deploy && html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} /><a class="more" href=${to("stacks", stack.name, `deploys/${deploy.number}`)}>View the log</a>`;
+  return html`<${Panel} title=${title} kind=${tone === "bad" ? "rollout failed" : "rollout"} actions=${actions}>${children}<//>`;
+}
+
+/** The first step in detail, and the names of the others. @param {{stack: any, steps: Step[]}} props */
+const Outcomes = ({ stack, steps: [first, ...others] }) =>
+  first &&
+  html`<ul class="outcome"><${Outcome} key=${first.service.name} step=${first} /></ul>
+    ${others.length > 0 && html`<p><${ServiceNames} label="Not ready either" names=${others.map((step) => step.service.name)} stack=${stack} /></p>`}`;
+
+/** @param {{stack: any, deploy: any, children?: any}} props */
+function RecordedDeploy({ stack, deploy, children }) {
+  const { steps, error } = useSteps(stack);
+  const { cause } = deploy;
+  const named = [...deploy.failures.map((/** @type {any} */ one) => one.name), ...(cause ? [cause.service, ...cause.blocked, ...cause.also_failed] : [])];
   // Without a rollback of the whole stack, more rollouts may have failed than the one that ended the deploy.
   const states = deploy.status === "failed" ? ["failing", "failed"] : ["failing"];
-  const brokenSince = deploy.is_final ? steps.filter((step) => states.includes(step.state) && !isNamed(step)) : [];
-  const title = html`Last deploy <span class="faint">#${deploy.number} by ${deploy.author}, <${Ago} at=${deploy.created_at} /></span>`;
-  return html`<${Panel} title=${title} kind=${headlineOf(deploy)[1] === "bad" ? "rollout failed" : "rollout"} actions=${html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} />`}>
+  const brokenSince = deploy.is_final ? steps.filter((step) => states.includes(step.state) && !named.includes(step.service.name)) : [];
+  // The cause says whether it was rolled back.
+  const [headline, tone] = cause && deploy.failures.length ? RESULTS.failed : headlineOf(deploy);
+  return html`<${DeployPanel} stack=${stack} deploy=${deploy} headline=${headline} tone=${tone}>
     <${Problem} error=${error} />
-    <${DeployResult} stack=${stack} deploy=${deploy}>${brokenSince.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}<//>
-    ${may("GET /events", stack.name) && stack.services.length > 0 && html`<${DeployLog} stack=${stack} since=${deploy.created_at} isOpen />`}
+    <${DeployResult} stack=${stack} deploy=${deploy} />
+    <${Outcomes} stack=${stack} steps=${brokenSince} />
+    ${children}
   <//>`;
 }
 
-/** @param {{stack: any}} props */
-function ServiceStates({ stack }) {
+/** @param {{stack: any, deploy: any, children?: any}} props */
+function ServiceStates({ stack, deploy, children }) {
   const { steps, isKnown, error } = useSteps(stack);
   const { state } = steps[0];
   if (state === "done" && !isKnown) return html`<${Problem} error=${error} />`;
   const open = steps.filter((step) => step.state !== "done");
   const [headline, tone] = RESULTS[state];
-  const done = steps.length - open.length;
-  return html`<${Panel} title=${html`Last deploy <span class="faint"><${Ago} at=${stack.deployed_at} /></span>`} kind=${tone === "bad" ? "rollout failed" : "rollout"}>
+  return html`<${DeployPanel} stack=${stack} deploy=${deploy} headline=${headline} tone=${tone}>
     <${Problem} error=${error} />
-    <div class="progress" role="status"><${Status} of=${headline} tone=${tone} />${open.length > 0 && html`<span>${done} of ${steps.length} services done</span>`}</div>
-    ${open.some((step) => step.state === "deploying") ? html`<progress max=${steps.length} value=${done} aria-label="Services that are done"></progress>` : open.length > 0 && html`<br />`}
-    <ul class="outcome">${open.slice(0, SHOWN).map((step) => html`<${Outcome} key=${step.service.name} step=${step} />`)}</ul>
-    ${open.length > SHOWN && html`<p>and ${open.length - SHOWN} more</p>`}
-    ${may("GET /events", stack.name) && html`<${DeployLog} stack=${stack} since=${stack.deployed_at} isOpen=${open.length > 0} />`}
+    ${state === "deploying" && html`<${ProgressBar} done=${steps.length - open.length} total=${steps.length} />`}
+    <${Outcomes} stack=${stack} steps=${open} />
+    ${children}
   <//>`;
 }
 
@@ -124,31 +143,13 @@ function Outcome({ step: { service, deployment, state } }) {
   const isBack = deployment?.status === "rolled_back";
   return html`<li>
     <h3><a href=${to("apps", name, "", namespace)}>${name}</a><${Status} of=${isUpdate ? deployment.status : state === "failed" ? "update failed" : service.status} tone=${state === "failed" ? "bad" : undefined} /></h3>
-    ${reason && html`<p>${prose(reason)}</p>`}
+    ${reason && html`<div class="advice"><p>${sentence(reason)}</p><${CommandButtons} stack=${namespace} text=${reason} /></div>`}
     <${FailedReplicas} rows=${failedReplicas} />
-    ${output && html`<pre class="last">${output}</pre>`}
+    ${output && html`<pre tabindex="0" class="last">${output}</pre>`}
     ${isBack && html`<p>${service.status === "running" ? "The previous version is running:" : "The previous version is restored, but not running:"} <code>${service.image}</code></p>`}
     ${state === "failed" && html`<${StepAfterRollout} app=${service} stack=${namespace} message=${reason} replicas=${failedReplicas} />`}
     ${state === "failing" && app && html`<${NextStep} app=${service} stack=${namespace} reason=${reason} output=${output} />`}
   </li>`;
-}
-
-/** The events of the stack's services since the deploy began. @param {{stack: any, since: string, isOpen: boolean}} props */
-function DeployLog({ stack, since, isOpen }) {
-  const isNamed = stack.services.length <= NAMED;
-  const resources = isNamed ? stack.services.map((/** @type {any} */ one) => `app/${stack.name}/${one.name}`).join(",") : "apps";
-  const { data, error } = useLive(withQuery("/events", { resources, limit: LOG_LINES }));
-  const lines = (data?.events ?? [])
-    .filter((/** @type {any} */ event) => !/^(alert|service)_/.test(event.type) && Date.parse(event.data.timestamp) >= Date.parse(since))
-    .map((/** @type {any} */ event) => ({ ...described(event), time: timeOfDay(event.data.timestamp) }))
-    .filter((/** @type {any} */ line) => isNamed || line.namespace === stack.name)
-    .map((/** @type {any} */ { time, about, what, detail }) => `${time}  ${about}  ${what}${detail && `: ${detail}`}`);
-  return html`<details class="deploy-log" open=${isOpen}>
-    <summary>Deploy log</summary>
-    <${Problem} error=${error} />
-    <pre tabindex="0">${data ? lines.join("\n") || "No events since this deploy." : "Loading…"}</pre>
-    ${stack.source && stack.last_deploy && html`<a href=${to("stacks", stack.name, `deploys/${stack.last_deploy.number}`)}>View the whole log, with the build</a>`}
-  </details>`;
 }
 
 /** Says above the compose file that it is not what runs; nothing if its deploy has succeeded. @param {{stack: any}} props */

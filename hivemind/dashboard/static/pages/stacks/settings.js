@@ -9,6 +9,7 @@ import { Panel } from "../../parts/page.js";
 import { READ_SETTINGS } from "../../parts/stack-settings.js";
 import { ComposeForm } from "../deploy/compose-form.js";
 import { Build } from "./build.js";
+import { StopAndRestart } from "./controls.js";
 import { findRolledBackDraft } from "./drafts.js";
 import { FileNote } from "./last-deploy.js";
 import { Services } from "./services.js";
@@ -22,6 +23,7 @@ export function Settings({ stack }) {
       ? may("GET /cicd/pipelines/{id}", name) && html`<${Deploys} stack=${stack} />`
       : may("POST /deploy", name) && html`<div class="source"><${FileNote} stack=${stack} /><${ComposeForm} stack=${name} draft=${findRolledBackDraft(stack)} /></div>`}
     ${may(READ_SETTINGS, name) && html`<${Build} stack=${stack} /><${Services} stack=${stack} />`}
+    <${StopAndRestart} stack=${stack} />
     ${may("DELETE /apps/{app_name}", name) &&
     html`<${Panel} title="Delete the stack" actions=${html`<${DeleteStack} stack=${stack} />`}><p class="faint">Its volumes are kept, unless you choose to delete them, too.</p><//>`}
   `;

@@ -2,8 +2,9 @@
 
 import { html } from "../../core/html.js";
 import { to } from "../../core/router.js";
+import { sentence } from "../../parts/advice.js";
 import { Panel } from "../../parts/page.js";
-import { Ago, Status, prose } from "../../parts/state.js";
+import { Ago, Status } from "../../parts/state.js";
 import { Outside } from "../domains.js";
 import { NewStackLink } from "./new-link.js";
 import { Protection } from "./protection.js";
@@ -14,9 +15,8 @@ const ADDRESSES = 3;
 /** The stack's one status, which the server computes. @param {{stack: any}} props */
 export const StackStatus = ({ stack: { summary } }) => html`<${Status} of=${summary.status} tone=${summary.tone === "warning" ? "busy" : summary.tone} />`;
 
-/** The sentence that explains the status. @param {{stack: any}} props */
-export const StackSentence = ({ stack: { name, summary } }) =>
-  html`${prose(summary.message)} ${summary.entry && html`<a href=${to("stacks", name, `deploys/${summary.entry}`)}>Details</a>`}`;
+/** The sentence that explains the status. Older nodes have no headline. @param {{stack: any}} props */
+export const StackSentence = ({ stack: { summary } }) => summary.headline || sentence(summary.message);
 
 /** @param {any} stack */
 export const isWell = (stack) => ["good", "quiet"].includes(stack.summary.tone);

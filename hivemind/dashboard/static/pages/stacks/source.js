@@ -76,9 +76,7 @@ const DRIFT = [
 
 /** The repository, the deployed commit and what differs from it. @param {{stack: any}} props */
 export function Source({ stack: { name, source } }) {
-  const deploy = html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Deploy now" title=${`Deploy ${name}?`} command=${["pipeline", "trigger", `${name}/${name}`, "--follow"]} done=${`Deploying ${name}`}
-    about="The latest commit is deployed, which undoes changes made in the cluster and any rollback." run=${() => post(`/cicd/pipelines/${part(name)}/trigger?namespace=${part(name)}`)} />`;
-  return html`<${Panel} title="Repository" actions=${deploy}>
+  return html`<${Panel} title="Repository">
     <${Facts} rows=${[
       ["URL", html`<code>${source.repository_url}</code>`],
       ["Branch", source.branch],

@@ -5,7 +5,7 @@ import { html } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { NAMESPACE, NODE } from "../../parts/columns.js";
-import { Empty, Status } from "../../parts/state.js";
+import { Empty, Status, withoutCommands } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 
 /** Lags and archives change without an event. */
@@ -14,7 +14,7 @@ export const FOLLOW_DATABASES = { every: 3 };
 const TONES = /** @type {Record<string, string>} */ ({ synchronous: "good", alone: "busy", waiting: "bad", current: "good", late: "bad", failing: "bad" });
 
 /** @param {{database: any}} props */
-export const Protection = ({ database }) => html`<${Status} of=${database.protection} tone=${TONES[database.protection]} why=${database.message} />`;
+export const Protection = ({ database }) => html`<${Status} of=${database.protection} tone=${TONES[database.protection]} why=${withoutCommands(database.message)} />`;
 
 /** @param {{archive: any}} props */
 export const ArchiveState = ({ archive }) => html`<${Status} of=${archive.state} tone=${TONES[archive.state]} why=${archive.problem} />`;
