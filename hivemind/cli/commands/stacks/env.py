@@ -53,8 +53,19 @@ def _make_readable(row: Row) -> Row:
 @list_options(_COLUMNS, readable=_make_readable, optional=("NOTE",))
 def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
     """List the variables of a stack and its services, with their sources."""
-    rows = fetch_settings(session, choose_stack(session, stack))["variables"]
-    return [row for row in rows if service is None or row["service"] == service.lower()]
+    settings = fetch_settings(session, choose_stack(session, stack))
+    rows = settings["variables"]
+    # Without a compose file, each service gets all stack variables.
+    shared = {row["name"]: row for row in rows if row["service"] is None and settings.get("is_generated")}
+
+    def is_inherited(row: Row) -> bool:
+        origin = shared.get(row["name"]) if row["service"] and row["source"] == "files" else None
+        return origin is not None and origin["value"] == row["value"]
+
+    if service is None:
+        return [row for row in rows if not is_inherited(row)]
+    own = (row for row in rows if row["service"] == service.lower())
+    return [{**row, "source": shared[row["name"]]["source"]} if is_inherited(row) else row for row in own]
 
 
 def _change(
