@@ -154,8 +154,12 @@ def _digest_file(path: Path) -> tuple[int, bytes]:
     """Return the mode of a file, and the digest of its content or the target of its link."""
     mode = path.lstat().st_mode
     if stat.S_ISREG(mode):
-        with path.open("rb") as file:
-            return mode, hashlib.file_digest(file, "sha256").digest()
+        try:
+            with path.open("rb") as file:
+                return mode, hashlib.file_digest(file, "sha256").digest()
+        except OSError as error:
+            # A failed read names no file. Kernel objects, such as mounted namespaces, look like regular files.
+            raise OSError(error.errno, error.strerror, str(path)) from None
     return mode, os.fsencode(path.readlink()) if stat.S_ISLNK(mode) else b""
 
 

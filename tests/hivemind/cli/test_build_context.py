@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import tarfile
@@ -70,6 +71,16 @@ def test_the_fingerprint_follows_contents_and_not_times(folder: Path) -> None:
     seen.add(read_context(folder).fingerprint())
     seen.add(read_context(folder, inline="FROM x").fingerprint())
     assert len(seen) == 5
+
+
+def test_a_file_that_opens_but_cannot_be_read_is_named(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.EINVAL, "Invalid argument")
+
+    monkeypatch.setattr("hashlib.file_digest", fail)
+    with pytest.raises(OSError, match="Invalid argument") as raised:
+        read_context(folder).fingerprint()
+    assert Path(raised.value.filename).parent == folder
 
 
 def test_what_is_missing_is_named(folder: Path) -> None:
