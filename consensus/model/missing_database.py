@@ -5,9 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-URL_ENGINES = {"DATABASE_URL": "postgres", "REDIS_URL": "redis"}
-"""By variable, the engine that `hivemind database add` should get."""
+URL_ENGINES = {
+    "DATABASE_URL": "postgres",
+    "REDIS_URL": "redis",
+    "POSTGRES_URL": "postgres",
+    "POSTGRES_PRISMA_URL": "postgres",
+    "MYSQL_URL": "mariadb",
+    **dict.fromkeys(("MONGODB_URI", "MONGODB_URL", "MONGO_URI", "MONGO_URL"), "mongo"),
+}
+"""The usual variables for a database's URL, and the engine of each. `hivemind database add` has all but mongo."""
 _PORTS = {"DATABASE_URL": 5432, "REDIS_URL": 6379}
+"""The default ports for the variables that `hivemind database add` sets without `--variable`."""
 _REFUSAL = re.compile("refused|no such file", re.IGNORECASE)
 _NO_TLS = re.compile("server does not support SSL|SSL is not enabled on the server|rejected SSL upgrade")
 """The errors of libpq and node-postgres, of Go's pq, and of asyncpg."""
@@ -17,9 +25,13 @@ def list_logged_variables(lines: Sequence[str]) -> list[str]:
     """Return the variables whose absence would explain a container's last log lines."""
 
     def is_symptom(line: str, variable: str) -> bool:
+        if re.search(rf"\b{variable}\b", line):
+            return True
+        if variable not in _PORTS:
+            return False
         # Without a URL, client libraries try their default port on the container itself.
         local = rf"(localhost|127\.0\.0\.1|::1|\.s\.PGSQL)\b.{{0,40}}\b{_PORTS[variable]}\b"
-        return bool(re.search(rf"\b{variable}\b", line) or (_REFUSAL.search(line) and re.search(local, line)))
+        return bool(_REFUSAL.search(line) and re.search(local, line))
 
     return [variable for variable in URL_ENGINES if any(is_symptom(line, variable) for line in lines)]
 
@@ -34,4 +46,8 @@ def advise_plain_connection(service: str, lines: Sequence[str]) -> str:
 
 
 def advise_database(stack: str, variable: str) -> str:
-    return f"`hivemind database add {URL_ENGINES[variable]} -n {stack}` adds a database and sets {variable}"
+    """Return the sentence that says how a stack gets `variable`, one of `URL_ENGINES`."""
+    if (engine := URL_ENGINES[variable]) == "mongo":
+        return f"`hivemind env set -n {stack} --secret {variable}` saves the URL of your MongoDB server"
+    flag = "" if variable in _PORTS else f" --variable {variable}"
+    return f"`hivemind database add {engine} -n {stack}{flag}` adds a database and sets {variable}"

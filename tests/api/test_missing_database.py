@@ -20,6 +20,8 @@ POSTGRES, REDIS = ["DATABASE_URL"], ["REDIS_URL"]
         ("shop/settings.py", "dj_database_url.config(conn_max_age=600)", POSTGRES),
         ("shop/settings.py", "env.db()", POSTGRES),
         ("src/db.ts", "new Pool({ connectionString: process.env.DATABASE_URL })", POSTGRES),
+        ("lib/db/client.ts", "postgres(process.env.POSTGRES_URL!)", ["POSTGRES_URL"]),
+        ("bin/www", "#!/usr/bin/env node\nconnect(process.env.MONGODB_URI)", ["MONGODB_URI"]),
         ("prisma/schema.prisma", 'url = env("DATABASE_URL")', POSTGRES),
         ("main.go", 'os.Getenv("DATABASE_URL")', POSTGRES),
         ("app.py", 'DATABASE_URL = "sqlite://"; env.db("OTHER_URL"); os.environ["DATABASE_URL_TEST"]', []),
@@ -35,6 +37,7 @@ def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source,
     ("line", "expected"),
     [
         ("KeyError: 'DATABASE_URL'", POSTGRES),
+        ("Error: POSTGRES_URL environment variable is not set", ["POSTGRES_URL"]),
         ("Error: connect ECONNREFUSED 127.0.0.1:5432", POSTGRES),
         ('connection to server on socket "/var/run/postgresql/.s.PGSQL.5432" failed: No such file', POSTGRES),
         ("Error 111 connecting to localhost:6379. Connection refused.", REDIS),
@@ -45,6 +48,20 @@ def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source,
 )
 def test_the_symptoms_in_a_log(line, expected):
     assert list_logged_variables(["starting", line]) == expected
+
+
+@pytest.mark.parametrize(
+    ("names", "advice"),
+    [
+        (["POSTGRES_URL"], "`hivemind database add postgres -n shop --variable POSTGRES_URL`"),
+        (["MONGODB_URI"], "`hivemind env set -n shop --secret MONGODB_URI`"),
+        (["POSTGRES_URL", "DATABASE_URL"], ""),
+    ],
+)
+def test_other_names_get_their_own_advice_unless_the_code_also_reads_a_given_one(tmp_path, names, advice):
+    (tmp_path / "db.js").write_text(" ?? ".join(f"process.env.{name}" for name in names))
+    warnings = explain_missing_databases("shop", tmp_path, ["POSTGRES_URL", "MONGODB_URI"])
+    assert [advice in each for each in warnings] == [True] * bool(advice)
 
 
 def test_a_client_that_requires_tls_is_told_what_to_remove():

@@ -9,7 +9,8 @@ from itertools import islice
 from api.formats.detection.folder import DetectionError, Folder
 from consensus.model.missing_database import URL_ENGINES
 
-_SOURCES = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".prisma", ".rb", ".go", ".rs", ".php", ".exs")
+_SOURCES = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".prisma", ".rb", ".go", ".rs", ".php", ".exs", "bin/www")
+"""The ends of file names. Express's generator starts its server in `bin/www`."""
 _MAX_FILES = 300
 _READ = re.compile(rf"(?i:env\w{{0,30}})(?:\.\w+|::var)?(?:\.|[(\[]\s*[\"'])({'|'.join(URL_ENGINES)})\b")
 _READ_BY_LIBRARY = re.compile(r"\bdj_database_url\.config\(|\benv\.db(?:_url)?\((?![\"'])")
