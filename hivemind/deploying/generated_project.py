@@ -96,13 +96,15 @@ def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) 
     """Return a warning for each of the `unset` database URLs that the code reads."""
     from api.formats.detection.database_use import find_database_variables
     from api.formats.detection.folder import Folder
-    from consensus.model.missing_database import advise_database
+    from consensus.model.missing_database import URL_ENGINES, advise_database
 
     found = find_database_variables(Folder(folder)) if unset else {}
+    # Code often accepts several names for one database.
+    provided = {URL_ENGINES[name] for name in found if name not in unset}
     return [
         f"{file} reads {name}, which is not set; {advise_database(stack, name)}"
         for name, file in found.items()
-        if name in unset
+        if URL_ENGINES[name] not in provided
     ]
 
 
@@ -128,11 +130,12 @@ def warn_of_env_file(stack: str, values: Mapping[str, str], names: Collection[st
     return describe_env_file(values, names, stack)
 
 
-def warn_of_unused_application(
+def warn_of_development_file(
     folder: Path, read: Callable[[Path], bytes], document: Mapping[str, Any], command: str
 ) -> list[str]:
-    """Return a warning if the compose project `document` leaves out the application, which `command` would deploy."""
-    from api.formats.detection.candidates import describe_unused, find_unused_application
+    """Warn if the compose project runs a development server, or leaves out the application that `command` deploys."""
+    from api.formats.detection.candidates import describe_unused, find_unused_application, warn_of_development_servers
     from api.formats.detection.folder import Folder
 
-    return describe_unused(find_unused_application(Folder(folder, read), document), "the compose file", f"`{command}`")
+    unused = find_unused_application(Folder(folder, read), document)
+    return [*describe_unused(unused, "the compose file", f"`{command}`"), *warn_of_development_servers(document)]

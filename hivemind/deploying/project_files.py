@@ -23,8 +23,8 @@ from hivemind.deploying.generated_project import (
     explain_missing_databases,
     generate,
     require_application,
+    warn_of_development_file,
     warn_of_env_file,
-    warn_of_unused_application,
 )
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
@@ -154,7 +154,7 @@ def read_project(
         )
         if application.flags and generated is None and not inputs.has_own_files:
             command = f"hivemind stack deploy {project.name} {application.flags}"
-            for warning in warn_of_unused_application(Path.cwd(), read_file, project.document, command):
+            for warning in warn_of_development_file(Path.cwd(), read_file, project.document, command):
                 report(DeployWarning(warning))
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)

@@ -2,7 +2,7 @@
 
 formats.py        compose project, chart, manifests, or an application to build
 method_choice.py  the build method of a pipeline run; stored_method.py: the one that its stack was deployed with
-candidates.py     an application that the chosen format leaves out
+candidates.py     an application that the chosen format leaves out, or runs for development
 generation.py     the compose file of an application
 inspection.py     what a deploy of a checkout would do, for the New stack page
 description.py    its input and result
@@ -17,6 +17,8 @@ server_code.py    the files that they must not publish
 node.py           how a Node project is built and started
 node_install.py   its Node version, package manager and dependency layer
 node_port.py      the fixed port in its code
+base_path.py      a site that is configured for a path below the root
+sveltekit.py      the adapter that makes a SvelteKit project a Node server
 workspaces.py     the packages of its workspace
 python.py         how a Python project is started
 python_install.py its Python version, package manager and dependency layer

@@ -1,8 +1,9 @@
-"""Finds an application beside a compose file that does not use it, such as one with only a development database."""
+"""Recognises a compose file for development: it leaves out the application beside it, or runs a development server."""
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,23 @@ from consensus.model.build_settings import BuildSettings
 
 _CODE = (".js", ".mjs", ".cjs", ".ts", ".py", ".html", "package.json")
 _MAIN_FILES = {"node": ("package.json",), "python": ("requirements.txt", "pyproject.toml", "Pipfile", "manage.py")}
+_DEVELOPMENT_SERVER = re.compile(
+    r"\b(?:manage\.py runserver|nodemon|(?:(?:npm|pnpm|yarn|bun)(?: run)?|next|nuxt|nuxi|astro|vite|fastapi) dev)\b"
+)
+
+
+def warn_of_development_servers(document: Mapping[str, Any]) -> list[str]:
+    """Return a warning for each service of a loaded compose project that is built, and runs a development server."""
+    warnings = []
+    for name, service in document["services"].items():
+        command = service.get("command") or ""
+        found = _DEVELOPMENT_SERVER.search(command if isinstance(command, str) else " ".join(map(str, command)))
+        if found and service.get("build"):
+            warnings.append(
+                f"service {name} runs a development server (`{found[0]}`), which can show visitors its code and"
+                " settings; change its `command`, or deploy a compose file for production with --file"
+            )
+    return warnings
 
 
 def find_unused_application(folder: Folder, document: Mapping[str, Any]) -> str:

@@ -81,6 +81,7 @@ def is_application(folder: Folder) -> bool:
     return bool(
         folder.find(*dockerfile.NAMES, "package.json", "Procfile", *_PYTHON_PROJECTS, *_PYTHON_SCRIPTS)
         or static.find_root(folder)
+        or static.is_collection_of_pages(folder)
     )
 
 
@@ -263,7 +264,7 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
         is_other_command = bool(foreign) and _OTHER_COMMAND.match(inputs.processes.get(WEB, ""))
         if not (is_other_command or (recipe.method == "static" and (foreign or errors))):
             return recipe
-    root = static.find_root(folder)
+    root = static.find_root(folder) or ("." if static.is_collection_of_pages(folder) else "")
     if not (foreign or errors or root):
         foreign = [(name, language) for name, language in _LATER_LANGUAGES.items() if name in names]
     if foreign:

@@ -11,7 +11,12 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
-from api.formats.detection.candidates import describe_unused, find_application, find_unused_application
+from api.formats.detection.candidates import (
+    describe_unused,
+    find_application,
+    find_unused_application,
+    warn_of_development_servers,
+)
 from api.formats.detection.database_use import find_database_variables
 from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
@@ -83,7 +88,10 @@ def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Map
     used = [name for _, text in sorted(project.interpolated) for name in _find_required(text)]
     unused = find_unused_application(folder, project.document)
     return ProjectDescription(
-        warnings=describe_unused(unused, "the compose file", "the format `dockerfile`"),
+        warnings=[
+            *describe_unused(unused, "the compose file", "the format `dockerfile`"),
+            *warn_of_development_servers(project.document),
+        ],
         application=unused,
         method="compose",
         summary=", ".join(file.name for file in files),

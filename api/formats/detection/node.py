@@ -5,11 +5,13 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
+from collections.abc import Mapping
 from itertools import islice
 
 from msgspec.structs import replace
 
-from api.formats.detection import static
+from api.formats.detection import static, sveltekit
+from api.formats.detection.base_path import BasePath, plan_base_path
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.node_install import Package, plan_installation, read_members
 from api.formats.detection.node_port import find_fixed_port
@@ -79,7 +81,7 @@ _OUTPUT_FLAG = re.compile(
 _BUILDS_MEMBERS = re.compile(
     r"(?:npx )?(?:turbo|lerna|nx|(?:pnpm|npm|yarn|bun)\b(?=.* (?:-r|--recursive|--filter|-ws?|-*workspaces?)\b))[^;&|]*"
 )
-_BASE = re.compile(r"""\bbase\s{0,20}:\s{0,20}["'`]([^"'`\n]{0,200})["'`]""")
+_STARTS_SVELTEKIT = re.compile(r"\bnode (?:\./)?build(?:/(?:index(?:\.js)?)?)?\Z")
 _OUTPUT_ABOVE = re.compile(r"\.\.\W{1,6}(?:dist|build|out|_site|public)\b")
 
 
@@ -87,8 +89,11 @@ def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
     """Raises DetectionError."""
     package, build = folder.read_json("package.json", Package), inputs.build
     start = "" if build.is_static else inputs.processes.get(WEB) or _find_start(folder, package, inputs)
+    port = None
+    if not (start or build.is_static or has_only_workers(inputs.processes)):
+        start, port = _find_member_start(folder, package, inputs)
     if start or has_only_workers(inputs.processes):
-        recipe = _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start)
+        recipe = _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start, port)
         return replace(recipe, warnings=(*recipe.warnings, *warn_of_missing_web(inputs.processes, start)))
     may_be_static = build.is_static or build.build_method is None
     has_build = package.get_script("build") if build.build_command is None else build.build_command.strip()
@@ -132,6 +137,8 @@ def _find_start(folder: Folder, package: Package, inputs: Inputs) -> str:
     if "nuxt generate" not in package.get_script("build"):
         for library in filter(libraries.__contains__, _SERVERS):
             return _SERVERS[library]
+    if sveltekit.list_replaced_adapters(package):
+        return _SERVERS["@sveltejs/adapter-node"]
     if "@sveltejs/kit" in libraries and "@sveltejs/adapter-static" not in libraries:
         raise DetectionError(
             "found SvelteKit: add @sveltejs/adapter-node or @sveltejs/adapter-static to the project; for another"
@@ -157,11 +164,20 @@ def _list_configurations(*tools: str) -> list[str]:
     return [f"{tool}.config.{ending}" for tool in tools for ending in ("js", "mjs", "cjs", "ts", "mts")]
 
 
-def _describe_builder(folder: Folder, package: Package, inputs: Inputs, commands: list[str], stage: str = "") -> Recipe:
+def _describe_builder(
+    folder: Folder,
+    package: Package,
+    inputs: Inputs,
+    commands: list[str],
+    *,
+    stage: str = "",
+    after_install: str = "",
+    base_path: BasePath = BasePath(),  # noqa: B008
+) -> Recipe:
     """Return a recipe whose Dockerfile ends with the finished build. `commands` are those that the services run."""
-    installation, own = plan_installation(folder, package, inputs, commands), inputs.build.build_command
+    installation, own = plan_installation(folder, package, inputs, commands, after_install), inputs.build.build_command
     script = next(filter(package.get_script, ("heroku-postbuild", "build")), "")
-    command = (script and f"{installation.manager} run {script}") if own is None else own
+    command = (script and base_path.make_command(installation.manager, script)) if own is None else own
     steps = [*installation.hooks, *run_step(command, inputs, is_trusted=own is None)]
     lines = [
         f"FROM {installation.image}{stage}",
@@ -177,16 +193,20 @@ def _describe_builder(folder: Folder, package: Package, inputs: Inputs, commands
         port=_PORT,
         arguments=tuple(sorted(inputs.arguments)) if steps else (),
         secrets=inputs.secrets if steps or installation.command else (),
-        warnings=tuple(installation.warnings),
+        warnings=(*installation.warnings, *base_path.warnings),
         install_command=installation.command,
         build_command=command,
     )
 
 
-def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str) -> Recipe:
-    builder = _describe_builder(folder, package, inputs, [start, *inputs.processes.values()])
-    script = package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
-    port = find_port_flag(script) or find_fixed_port(folder, script) or _PORT
+def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str, port: int | None) -> Recipe:
+    """`port` is the fixed port of a workspace's package, if `start` runs one."""
+    script = _resolve_start(package, start)
+    adapters = sveltekit.list_replaced_adapters(package) if _STARTS_SVELTEKIT.search(script) else []
+    after_install = sveltekit.make_adapter_command(package) if adapters else ""
+    commands = [start, *inputs.processes.values()]
+    builder = _describe_builder(folder, package, inputs, commands, after_install=after_install)
+    port = port or _find_port(folder, script) or _PORT
     # Node exits if the file of --env-file is missing. The container has the variables already.
     lines = [builder.dockerfile, *["RUN touch .env"] * ("--env-file" in script), "ENV HOST=0.0.0.0"]
     dockerfile = finish(builder.summary, lines, port, make_command(start) if start else None)
@@ -195,61 +215,92 @@ def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: st
         f" site, run {inputs.advise('--build-method static')}, and for a server, give --start-command"
     )
     is_watcher = inputs.build.start_command is None and bool(_WATCHER.search(script))
+    replaced = (
+        f"{join_names(adapters)} builds no server, so the build uses @sveltejs/adapter-node instead; to choose its"
+        " version and options, add it to the project"
+    )
     return replace(
         builder,
         dockerfile=dockerfile,
         port=port,
         starts_web=bool(start),
         start_command=start or None,
-        warnings=(*builder.warnings, *[watcher] * is_watcher),
+        warnings=(*builder.warnings, *[watcher] * is_watcher, *[replaced] * bool(adapters)),
     )
+
+
+def _resolve_start(package: Package, start: str) -> str:
+    """Return the script that a command such as `npm start` runs, or else the command itself."""
+    return package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
+
+
+def _find_port(folder: Folder, script: str) -> int | None:
+    return find_port_flag(script) or find_fixed_port(folder, script)
+
+
+def _read_members(folder: Folder, package: Package) -> dict[str, Package]:
+    """Return the packages of the workspace by their folders."""
+    return {posixpath.dirname(name): each for name, each in read_members(folder, package)[0].items()}
+
+
+def _builds_only_members(folder: Folder, package: Package, members: Mapping[str, Package]) -> bool:
+    """Return whether a workspace's build evidently leaves no site in its root."""
+    steps = ("prebuild", "postbuild", "heroku-postbuild")
+    if not (members and _BUILDS_MEMBERS.fullmatch(package.get_script("build"))) or any(map(package.get_script, steps)):
+        return False
+    files = ("package.json", "angular.json", *_list_configurations("vite", "astro", "webpack", "next", "svelte"))
+    texts = (folder.read_source(f"{place}/{name}") for place in members for name in files)
+    has_page = folder.find(*(f"{place}/index.html" for place in (".", *_OUTPUTS.split())))
+    return not (has_page or members.keys() & _OUTPUTS.split() or any(map(_OUTPUT_ABOVE.search, texts)))
+
+
+def _find_member_start(folder: Folder, package: Package, inputs: Inputs) -> tuple[str, int | None]:
+    """Return the command and the fixed port of a workspace's only application; "" unless it has exactly one server."""
+
+    def is_application(place: str, member: Package) -> bool:
+        # Libraries are built with Vite, too, but have no page.
+        frameworks = member.libraries.keys() & {*_SITE_BUILDERS, *_SERVERS, "@sveltejs/kit"} - {"vite"}
+        has_page = folder.find(f"{place}/index.html", f"{place}/public/index.html")
+        is_server = member.dependencies.keys() & _SERVER_LIBRARIES
+        return bool(member.get_script("start") or has_page or (member.get_script("build") and frameworks | is_server))
+
+    members = _read_members(folder, package)
+    places = [place for place, member in members.items() if is_application(place, member)]
+    if len(places) != 1 or not _builds_only_members(folder, package, members):
+        return "", None
+    member, own = members[places[0]], Folder(folder.path / places[0], folder.read)
+    # Adapters are replaced only in the root.
+    if not member.get_script("start") or sveltekit.list_replaced_adapters(member):
+        return "", None
+    start = _find_start(own, member, inputs)
+    if not start or _WATCHER.search(script := _resolve_start(member, start)):
+        return "", None
+    command = f"cd {shlex.quote(places[0])} && export PATH=$PWD/node_modules/.bin:$PATH && {make_command(start)[-1]}"
+    return command, _find_port(own, script)
 
 
 def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[str]:
     """Refuse a workspace whose build leaves no site in its root, or warn if it may. Raises DetectionError."""
-    members = {posixpath.dirname(name): each for name, each in read_members(folder, package)[0].items()}
+    members = _read_members(folder, package)
     servers = [place for place, each in members.items() if each.get_script("start")]
     problem = (
         f"found a workspace ({join_names(servers or members)}), but its root has no `start` script: start a package"
         f" with {inputs.advise('--start-command COMMAND')}, or serve its output with --output-folder DIR"
     )
-    steps = ("prebuild", "postbuild", "heroku-postbuild")
-    if members and _BUILDS_MEMBERS.fullmatch(package.get_script("build")) and not any(map(package.get_script, steps)):
-        files = ("package.json", "angular.json", *_list_configurations("vite", "astro", "webpack", "next", "svelte"))
-        texts = (folder.read_source(f"{place}/{name}") for place in members for name in files)
-        has_page = folder.find(*(f"{place}/index.html" for place in (".", *_OUTPUTS.split())))
-        if not (has_page or members.keys() & _OUTPUTS.split() or any(map(_OUTPUT_ABOVE.search, texts))):
-            raise DetectionError(problem)
+    if _builds_only_members(folder, package, members):
+        raise DetectionError(problem)
     return [problem] if servers else []
-
-
-def _warn_of_base(builder: str, configuration: str, package: Package, inputs: Inputs) -> list[str]:
-    """Return a warning if the site is built for a path below the root, as on GitHub Pages."""
-    if builder == "react-scripts":
-        place, base, flag = (
-            "`homepage` in package.json",
-            str(package.homepage or ""),
-            "PUBLIC_URL=/ react-scripts build",
-        )
-    else:
-        found = _BASE.search(configuration)
-        place, base, flag = f"`base` in {builder}.config", found[1] if found else "", f"{builder} build --base /"
-    is_corrected = inputs.build.build_command is not None or re.search("--base|PUBLIC_URL", package.get_script("build"))
-    if is_corrected or not re.sub(r"^(?:\w+:)?//[^/]*", "", base).strip("./"):
-        return []
-    advice = inputs.advise(f"--build-command {shlex.quote(flag)}")
-    return [f"{place} is {base[:200]!r}, so pages will not find their scripts at /; remove it, or run {advice}"]
 
 
 def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Recipe:
     is_guessed = inputs.build.output_folder is None and inputs.build.build_command is None
     warnings = _check_workspace(folder, package, inputs) if is_guessed else []
-    stage = _describe_builder(folder, package, inputs, [], " AS build")
-    stage = replace(stage, warnings=(*warnings, *stage.warnings))
     builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")
     outputs, is_single_page = _SITE_BUILDERS.get(builder, (f".output/public {_OUTPUTS}", True))
     configuration = _read_configuration(folder, builder) if builder in ("vite", "astro") else ""
-    stage = replace(stage, warnings=(*stage.warnings, *_warn_of_base(builder, configuration, package, inputs)))
+    base_path = plan_base_path(builder, configuration, package, inputs)
+    stage = _describe_builder(folder, package, inputs, [], stage=" AS build", base_path=base_path)
+    stage = replace(stage, warnings=(*warnings, *stage.warnings))
     for key, pattern in (("outDir", "{}"), ("root", "{}/dist")):
         if (found := re.search(rf"\b{key}\s*:\s*[\"'`]([\w./-]+)[\"'`]", configuration)) is not None:
             outputs = f"{pattern.format(found[1].replace('../', ''))} {outputs}"

@@ -87,8 +87,15 @@ class Installation(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-def plan_installation(folder: Folder, package: Package, inputs: Inputs, commands: list[str]) -> Installation:
-    """`commands` are those that the services run. Raises DetectionError."""
+def plan_installation(
+    folder: Folder, package: Package, inputs: Inputs, commands: list[str], after_install: str = ""
+) -> Installation:
+    """Plan the steps that install a project's dependencies. Raises DetectionError.
+
+    Args:
+        commands: those that the services run.
+        after_install: a further command for the dependency layer.
+    """
     version = _choose_version(folder, package)
     manager, lock, tool = _choose_manager(folder, package)
     members, is_complete = read_members(folder, package)
@@ -141,6 +148,7 @@ def plan_installation(folder: Folder, package: Package, inputs: Inputs, commands
         "ENV PATH=/app/node_modules/.bin:$PATH",
         *copies,
         *run_step(install, inputs, is_trusted=own is None),
+        *run_step(after_install, inputs),
         COPY_ALL,
     ]
     hooks, warnings = _plan_hooks(package, scripts, inputs)

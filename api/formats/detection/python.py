@@ -56,7 +56,7 @@ class _Server(Struct, frozen=True, kw_only=True):
 
     Attributes:
         needs: the requirements for the command, by library. Those that the project does not list are added.
-        before: a command that runs before each start of the web process.
+        before: Django's `collectstatic`, which precedes each start of the web process, unless that calls it.
     """
 
     framework: str = ""
@@ -90,8 +90,9 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
         flags = "--system-package npm --build-command 'npm ci && npm run build'"
         warnings.append(f"package.json is ignored; to build its assets, run {inputs.advise(flags)}")
     command = make_command(start) if start else None
-    if command is not None and server.before:
-        command[-1] = f"{server.before} && {command[-1]}"
+    before = f"{server.before} && " if server.before and "collectstatic" not in start else ""
+    if command is not None:
+        command[-1] = before + command[-1]
     summary = f"{server.framework}{' on ' * bool(server.framework)}{builder.summary}"
     port = find_port_flag(start) or _PORT
     return replace(
@@ -101,7 +102,7 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
         port=port,
         starts_web=bool(start),
         warnings=tuple(warnings),
-        start_command=start or None,
+        start_command=before + start if start else None,
     )
 
 

@@ -63,7 +63,7 @@ def is_node_server(source: str) -> bool:
 
 def find_server_code(folder: Folder, root: str) -> ServerCode:
     """Search the folder `root` at any depth. Raises DetectionError and OSError."""
-    names, is_complete = _list_files(folder, root)
+    names, is_complete = list_site_files(folder, root)
 
     def read_all(*endings: str) -> Iterator[tuple[str, str]]:
         wanted = islice((name for name in names if name.endswith(endings)), _MAX_READ)
@@ -114,7 +114,7 @@ def _list_entered(page: str, link: str) -> set[str]:
     return {target, *_list_parents(target)}.difference(_list_parents(page))
 
 
-def _list_files(folder: Folder, root: str) -> tuple[list[str], bool]:
+def list_site_files(folder: Folder, root: str) -> tuple[list[str], bool]:
     """Return the files that nginx could serve, shallow ones first, and whether these are all."""
     if not folder.is_inside(root):
         return [], not folder.has(root)

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import posixpath
+import re
 import shlex
+from collections.abc import Iterator
+from itertools import islice
 
 from msgspec.structs import replace
 
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import OWNER, Inputs, Recipe, finish, join_names
-from api.formats.detection.server_code import ServerCode, find_server_code
+from api.formats.detection.server_code import ServerCode, find_server_code, list_site_files
 
 PORT = 8080
 ROOTS = (".", "public", "dist", "build", "_site", "site", "www", "html", "docs")
@@ -20,6 +23,12 @@ COMMAND = [
     "-c",
     'sed "s/@PORT@/$PORT/" /etc/site.conf > /tmp/nginx.conf && exec nginx -e stderr -c /tmp/nginx.conf',
 ]
+_PAGES = (".html", ".htm")
+_SITE_FILE = re.compile(
+    r"(?:\.(?:html?|s?css|m?js|map|md|svg|png|jpe?g|gif|webp|avif|ico|woff2?|[ot]tf|eot|mp[34]|wav|ogg|webm)"
+    r"|(?:^|/)(?:LICEN[CS]E(?:\.txt)?|robots\.txt|CNAME))\Z",
+    re.IGNORECASE,
+)
 _NO_CODE = ServerCode(paths=[], sources=[], patterns=[], is_complete=True)
 _MAX_REMOVED_CHARS = 50_000
 """A line of a Dockerfile has at most 64 KiB."""
@@ -41,16 +50,45 @@ http {
 
 def find_root(folder: Folder) -> str:
     """Return the folder with the site's start page, or ""."""
-    return next((root for root in ROOTS if folder.find(f"{root}/index.html", f"{root}/index.htm")), "")
+    return next((root for root in ROOTS if _has_index(folder, root)), "")
+
+
+def _has_index(folder: Folder, root: str) -> bool:
+    return bool(folder.find(f"{root}/index.html", f"{root}/index.htm"))
+
+
+def is_collection_of_pages(folder: Folder) -> bool:
+    """Return whether a folder without a start page holds several pages, and nothing but their assets."""
+    try:
+        # Most other folders are ruled out by their own files, without a walk through the tree.
+        if not all(name[0] == "." or _SITE_FILE.search(name) for name in folder.walk(0)):
+            return False
+        if len(list(islice(_list_pages(folder, "."), 2))) < 2:
+            return False
+        names, is_complete = list_site_files(folder, ".")
+    except (DetectionError, OSError):
+        # Commands ask this about any working directory. One that cannot be read is no evidence of a site.
+        return False
+    return is_complete and all(map(_SITE_FILE.search, names))
+
+
+def _list_pages(folder: Folder, root: str) -> Iterator[str]:
+    """Yield the URL paths of the pages in the folder `root`, and of the start pages in its subfolders."""
+    for name in Folder(folder.path / root).walk(1) if (folder.path / root).is_dir() else ():
+        place, _, file = name.rpartition("/")
+        if file.endswith(_PAGES) and file[0] != "." and (not place or file.startswith("index.")):
+            yield f"/{place}/" if place else f"/{file}"
 
 
 def choose_root(folder: Folder, inputs: Inputs) -> str:
     """Return the folder of a site that the settings ask for, and that has no build step. Raises DetectionError."""
     if (chosen := inputs.build.output_folder) is None:
-        root, place = find_root(folder), "the usual folders"
+        root, place = find_root(folder) or ("." if any(_list_pages(folder, ".")) else ""), "the usual folders"
     else:
         place = posixpath.normpath(chosen)
-        root = place if folder.is_inside(place) and folder.find(f"{place}/index.html", f"{place}/index.htm") else ""
+        root = (
+            place if folder.is_inside(place) and (_has_index(folder, place) or any(_list_pages(folder, place))) else ""
+        )
     if not root:
         raise DetectionError(
             f"output_folder: found no index.html in {place}; name the site's folder with"
@@ -73,9 +111,19 @@ def describe_site(folder: Folder, root: str, inputs: Inputs) -> Recipe:
         summary=summary,
         dockerfile=finish(summary, lines, PORT, COMMAND),
         port=PORT,
-        warnings=_warn_of_server_code(code, root, inputs),
+        warnings=(*_warn_of_missing_index(folder, root, inputs), *_warn_of_server_code(code, root, inputs)),
         output_folder=root,
     )
+
+
+def _warn_of_missing_index(folder: Folder, root: str, inputs: Inputs) -> list[str]:
+    if _has_index(folder, root):
+        return []
+    return [
+        f"the site has no index.html, so / responds with 403, and its pages are at"
+        f" {join_names(list(_list_pages(folder, root)), 3)}; add one, or serve a subfolder with"
+        f" {inputs.advise('--output-folder DIR')}"
+    ]
 
 
 def describe_built_site(

@@ -80,6 +80,19 @@ def workspace(build, member, **more):
     return {"package.json": root, "apps/web/package.json": package(member), **more}
 
 
+def sveltekit(adapter, version="^2.5.0"):
+    libraries = {"@sveltejs/kit": version, f"@sveltejs/adapter-{adapter}": "1", "vite": "1"}
+    return package({"build": "vite build"}, devDependencies=libraries)
+
+
+WORKSPACE = workspace(
+    "turbo build",
+    {"build": "vite build"},
+    **{"apps/web/index.html": "", "apps/api/package.json": package({"start": "node main.js"})},
+)
+PAGES = {"a/index.html": "", "a/a.js": "", "b/index.html": "", "README.md": "", ".gitignore": ""}
+
+
 @pytest.mark.parametrize(
     ("files", "warning"),
     [
@@ -178,7 +191,12 @@ def test_the_port_of_a_client_is_not_taken_for_the_servers(make):
 @pytest.mark.parametrize(
     ("files", "expected"),
     [
-        (workspace("turbo run build", {"start": "next start"}), r"found a workspace \(apps/web\).*`start` script"),
+        (WORKSPACE, r"found a workspace \(apps/api\).*`start` script"),
+        ({**WORKSPACE, "apps/web/package.json": package({"start": "a"})}, r"workspace \(apps/api, apps/web\)"),
+        ({"package.json": sveltekit("cloudflare")}, "found SvelteKit: add"),
+        ({"package.json": sveltekit("auto", "99")}, "found SvelteKit: add"),
+        ({"a/index.html": "", "b/a.css": ""}, "deploy one of the folders a"),
+        ({**PAGES, "b/c/keys.json": ""}, "deploy one of the folders a, b"),
         (workspace("pnpm -r build", {"build": "vite build"}), "found a workspace"),
         ({**SERVER, "Gemfile": "", "Procfile": "web: A=1 ruby app.rb"}, r"\(Ruby\).*help other-languages"),
         ({"hugo.yaml": ""}, r"\(Hugo\).*help other-languages"),
@@ -229,12 +247,6 @@ def test_the_files_that_the_detector_reads_are_not_stored_with_the_stack(make, m
     assert (source["files"], source["variables"]) == ({}, "A=1")
 
 
-WORKSPACE = {
-    "package.json": package({"build": "turbo build"}, workspaces=["apps/*"]),
-    "apps/api/package.json": package({"start": "node main.js"}),
-}
-
-
 @pytest.mark.parametrize(
     ("files", "build", "method", "expected"),
     [
@@ -264,6 +276,8 @@ WORKSPACE = {
             "COPY --chown=1000:1000 . .",
         ),
         ({"out/a/index.html": "", "go.mod": ""}, {"output_folder": "out/a"}, "static", "out/a /srv/site"),
+        ({"out/a/index.html": "", "go.mod": ""}, {"output_folder": "out"}, "static", " out /srv/site"),
+        ({"home.html": "", "a.pdf": ""}, {"build_method": "static"}, "static", ". /srv/site"),
     ],
 )
 def test_settings_correct_a_guess(make, files, build, method, expected):
@@ -374,6 +388,8 @@ def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sour
         ({"package.json": package({"start": "gulp build && node a.js"}), "a.js": ""}, "development", False),
         ({**VITE, "vite.config.js": "export default {base: 'https://ann.test/todo/'}"}, "vite build --base /", True),
         ({**VITE, "vite.config.js": "export default {base: './'}"}, "`base`", False),
+        (PAGES, "/ responds with 403, and its pages are at /a/, /b/;", True),
+        ({**PAGES, "index.html": ""}, "403", False),
     ],
 )
 def test_what_may_not_work_in_production_causes_a_warning(make, files, warning, is_expected):
@@ -393,3 +409,56 @@ def test_the_variables_of_the_env_file_that_a_build_lacks_are_named(make):
     of_file = {"TITLE": "a", "VITE_URL": "b", "SAVED": "c"}
     generated = generate_project(Folder(make(VITE)), BuildSettings(), {"SAVED": "d"}, of_file)
     assert "the build does not get TITLE from .env" in " ".join(generated.warnings)
+
+
+def test_the_only_server_of_a_workspace_starts_in_its_folder(make):
+    more = {"apps/ui/package.json": package({"build": "vite build"}, ["vite"])}
+    more["apps/web/node_modules/.bin/serve"] = '#!/bin/sh\necho "${PWD##*/}" "$@"'
+    folder = make(workspace("turbo build", {"start": "serve --port 3001"}, **more))
+    (folder / "apps/web/node_modules/.bin/serve").chmod(0o755)
+    recipe = generate(folder).recipe
+    command = json.loads(dict(list_instructions(recipe.dockerfile))["CMD"])
+    assert (recipe.method, recipe.port) == ("node", 3001)
+    assert subprocess.check_output(command, cwd=folder, text=True) == "web --port 3001\n"
+
+
+@pytest.mark.parametrize("adapter", ["auto", "vercel", "netlify", "node"])
+def test_sveltekit_gets_the_node_adapter_before_the_sources(make, adapter):
+    generated = generate(make({"package.json": sveltekit(adapter)}))
+    dependency_layer = generated.recipe.dockerfile.partition(" . .")[0]
+    is_linked = f"/@sveltejs/adapter-node node_modules/@sveltejs/adapter-{adapter}\n" in dependency_layer
+    is_named = "uses @sveltejs/adapter-node instead" in str(generated.warnings)
+    assert (generated.recipe.start_command, is_linked, is_named) == ("node build", *[adapter != "node"] * 2)
+
+
+@pytest.mark.parametrize(
+    ("builder", "base", "homepage", "lock", "command"),
+    [
+        ("vite", "https://ann.github.io/todo/", "", "yarn.lock", "yarn run build --base /"),
+        ("vite", "/todo/", "https://ann.github.io/todo", "package-lock.json", "npm run build -- --base /"),
+        ("react-scripts", "", "https://ann.github.io/todo", "yarn.lock", "PUBLIC_URL=/ yarn run build"),
+        ("vite", "https://cdn.test/todo/", "https://ann.github.io/todo", "yarn.lock", "yarn run build"),
+        ("vite", "/todo/", "", "yarn.lock", "yarn run build"),
+    ],
+)
+def test_only_a_base_for_github_pages_is_overridden(make, builder, base, homepage, lock, command):
+    manifest = package({"build": f"{builder} build"}, [builder], homepage=homepage)
+    generated = generate(make({"package.json": manifest, "vite.config.js": f"base: '{base}'", lock: ""}))
+    assert (generated.recipe.build_command, len(generated.warnings)) == (command, 1)
+
+
+@pytest.mark.parametrize("web", ["gunicorn a", "python manage.py collectstatic --no-input && gunicorn a"])
+def test_the_shown_start_command_collects_static_files_once_as_the_image_does(make, web):
+    recipe = generate(make({**DJANGO, "site1/settings.py": "STATIC_ROOT = 'a'", "Procfile": f"web: {web}"})).recipe
+    script = json.loads(dict(list_instructions(recipe.dockerfile))["CMD"])[-1]
+    assert (recipe.start_command, script.count("collectstatic")) == (script.replace("exec ", ""), 1)
+
+
+@pytest.mark.parametrize(
+    ("command", "is_expected"),
+    [("python manage.py runserver 0.0.0.0:8000", True), ("[npm, run, dev]", True), ("npm run deviations", False)],
+)
+def test_a_development_server_in_a_compose_file_gets_a_warning(make, monkeypatch, command, is_expected):
+    folder = make({"compose.yaml": f"services:\n  app:\n    build: .\n    command: {command}", "Dockerfile": "FROM a"})
+    warnings = read_warnings(folder, monkeypatch, flags="--type dockerfile")[1]
+    assert ("service app runs a development server" in warnings) == is_expected

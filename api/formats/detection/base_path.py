@@ -1,0 +1,55 @@
+"""Handles a site that is configured for a path below the root, where its pages would not find their scripts."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from msgspec import Struct
+
+from api.formats.detection.node_install import Package
+from api.formats.detection.recipe import Inputs
+
+_BASE = re.compile(r"""\bbase\s{0,20}:\s{0,20}["'`]([^"'`\n]{0,200})["'`]""")
+_GITHUB_PAGES = re.compile(r"https?://[\w-]+\.github\.io(/.*)", re.IGNORECASE)
+_ENDS_WITH_VITE = re.compile(r"\bvite build\Z")
+
+
+class BasePath(Struct, frozen=True, kw_only=True):
+    """What the build script gets, so that the site works at the root: an `assignment` before it, or `flags`."""
+
+    assignment: str = ""
+    flags: str = ""
+    warnings: tuple[str, ...] = ()
+
+    def make_command(self, manager: str, script: str) -> str:
+        """Return the command that runs a script of package.json."""
+        separator = "--" if self.flags and manager == "npm" else ""
+        return " ".join(filter(None, (self.assignment, manager, "run", script, separator, self.flags)))
+
+
+def plan_base_path(builder: str, configuration: str, package: Package, inputs: Inputs) -> BasePath:
+    """Override a base that is evidently for GitHub Pages, and warn of any other, which may be for a CDN or a route."""
+    homepage, script = str(package.homepage or ""), package.get_script("build")
+    if builder == "react-scripts":
+        place, base, command = "`homepage` in package.json", homepage, "PUBLIC_URL=/ react-scripts build"
+    else:
+        found = _BASE.search(configuration)
+        place, base, command = f"`base` in {builder}.config", found[1] if found else "", f"{builder} build --base /"
+    is_corrected = inputs.build.build_command is not None or re.search("--base|PUBLIC_URL", script)
+    if is_corrected or ("PUBLIC_URL" in inputs.arguments and builder == "react-scripts"):
+        return BasePath()
+    if not re.sub(r"^(?:\w+:)?//[^/]*", "", base).strip("./"):
+        return BasePath()
+    pages = _GITHUB_PAGES.fullmatch(homepage)
+    is_for_pages = _GITHUB_PAGES.fullmatch(base) or (pages and pages[1].strip("/") == base.strip("/"))
+    if is_for_pages and not package.get_script("heroku-postbuild"):
+        advice = inputs.advise(f"--build-command {shlex.quote(script[:200])}")
+        warning = f"{place} is for GitHub Pages, so the site is built for / instead; to keep it, run {advice}"
+        if builder == "react-scripts":
+            return BasePath(assignment="PUBLIC_URL=/", warnings=(warning,))
+        if builder == "vite" and _ENDS_WITH_VITE.search(script):
+            return BasePath(flags="--base /", warnings=(warning,))
+    advice = inputs.advise(f"--build-command {shlex.quote(command)}")
+    warning = f"{place} is {base[:200]!r}, so pages will not find their scripts at /; remove it, or run {advice}"
+    return BasePath(warnings=(warning,))
