@@ -16,7 +16,7 @@ from consensus.model.missing_database import (
     list_logged_variables,
 )
 from consensus.model.namespace import short
-from consensus.model.remedies import suggest_correction, suggest_remedy
+from consensus.model.remedies import CANNOT_RUN_IMAGE, suggest_correction, suggest_remedy
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.queries.domain_health import list_lasting_troubles
 from consensus.queries.root_causes import (
@@ -233,6 +233,8 @@ def _choose_step(
         return StackNextStep(kind="roll_back", text=f"{text}; {cause.advice}", summary=summary)
     if "out of memory" in cause.reason:
         kind, summary = "edit_service", "Raise the service's memory limit."
+    if CANNOT_RUN_IMAGE in cause.reason:
+        kind, summary = "edit_service", "Start a node with Docker or Podman, or use the image hivemind/whoami."
     return StackNextStep(kind=kind, text=text, summary=summary)
 
 

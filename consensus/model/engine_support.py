@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import attrgetter
 
+from consensus.model.remedies import CANNOT_RUN_IMAGE
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec
 
@@ -33,15 +34,10 @@ def process_ignores(spec: WorkloadSpec) -> tuple[str, ...]:
 
 
 def explain_process_image(spec: WorkloadSpec) -> str:
-    """Return why the process engine cannot run an image of `spec`, and what to do; "" if it can run all of them."""
+    """Return why the process engine cannot run an image of `spec`; "" if it can run all of them."""
     containers: tuple[WorkloadSpec | SideContainer, ...] = (spec, *spec.init_containers, *spec.sidecars)
     image = next((each.image for each in containers if _needs_image(each)), None)
-    if image is None:
-        return ""
-    return (
-        f"the process engine cannot run the image {image}, and no node has Docker or Podman:"
-        f" start a node with one of them, or use {WHOAMI_IMAGE} or a `command` of this machine"
-    )
+    return "" if image is None else f"{CANNOT_RUN_IMAGE} {image}, and no node has Docker or Podman"
 
 
 def is_builtin(image: str) -> bool:

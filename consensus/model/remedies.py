@@ -8,7 +8,10 @@ _FULL = "o space left on device"
 """The text of ENOSPC, which C programs begin with a capital and Go programs without."""
 _IN_STACK = " (in a stack, use `hivemind set` instead, or edit the compose file)"
 """The next deploy of a stack reverts what `app update` has changed."""
+CANNOT_RUN_IMAGE = "the process engine cannot run the image"
+_USE_DOCKER = "start a node with Docker or Podman, or use the image hivemind/whoami"
 _STEPS = (
+    (CANNOT_RUN_IMAGE, _USE_DOCKER),
     (
         _FULL,
         "a volume or a disk is full: `hivemind volume ls{scope}` shows the size limits, and `hivemind node ls` full"
@@ -30,6 +33,7 @@ _STEPS = (
 )
 """A part of the reason → what to do next."""
 _CORRECTIONS = (
+    ((CANNOT_RUN_IMAGE,), _USE_DOCKER),
     (("nothing listens on",), "set the port that the program listens on"),
     (("out of memory",), "raise the memory limit"),
     (("pull", "no image"), "correct the image's name, or log in to its registry with `hivemind registry login HOST`"),

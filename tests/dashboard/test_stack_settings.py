@@ -247,6 +247,18 @@ def test_an_edit_is_a_manual_change_until_all_nodes_are_upgraded(open_page: Any,
     wait_until(lambda: office("/apps/web")["args"] == ["sleep", "601"], 60, "the manual change")
 
 
+@pytest.fixture
+def builtin_database_images(cluster: Any) -> Iterator[None]:
+    """Give added databases the process engine's only image, since a deploy of another one is rolled back at once."""
+    keys = [f"databases.{engine}_image" for engine in ("postgres", "mariadb")]
+    for key in keys:
+        cluster.cli(1, "admin", "config", "set", key, "hivemind/whoami").check_returncode()
+    yield
+    for key in keys:
+        cluster.cli(1, "admin", "config", "unset", key).check_returncode()
+
+
+@pytest.mark.usefixtures("builtin_database_images")
 def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -> None:
     """The process engine runs no database image, so the server never starts."""
     with cluster.client(1) as client:
@@ -284,11 +296,12 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
 
 
 @pytest.mark.soak
+@pytest.mark.usefixtures("builtin_database_images")
 def test_a_refused_new_stack_is_sent_again_with_other_databases(open_page: Any, cluster: Any) -> None:
     page = open_page("new/image")
     deploy = page.get_by_role("button", name="Deploy", exact=True)
-    page.get_by_label("Image", exact=True).fill("busybox")
     page.get_by_label("Name", exact=True).fill("ledger")
+    page.get_by_label("Image", exact=True).fill("hivemind/whoami")
     page.get_by_label("Database", exact=True).select_option("mariadb")
     page.get_by_label("Variables", exact=True).fill("DATABASE_URL=mysql://localhost")
     deploy.click()
