@@ -42,6 +42,10 @@ class PackageStandIn(StandIn):
         return getattr(self._load(), attribute)
 
 
+class _Unused:
+    """A base class for those classes of a library that are never instantiated."""
+
+
 def defer_calls(name: str, *functions: str) -> StandIn:
     """Make a stand-in whose `functions` can be imported by name, and import the module when they are called."""
 
@@ -110,3 +114,18 @@ def import_daemon_libraries() -> None:
     # hypercorn can read the configuration of its log from a file. The daemon gives it none.
     with replace_modules(defer_calls("logging.config", "dictConfig", "fileConfig")):
         import_module("hypercorn.logging")
+    # The API serves HTTP/1.1 in one process. hypercorn uses multiprocessing's event only in type annotations.
+    with replace_modules(
+        defer_calls("hypercorn.protocol.h2", "H2Protocol"), StandIn("multiprocessing.synchronize", Event=object)
+    ):
+        import_module("hypercorn.trio")
+    # prometheus_client has an HTTP server of its own, which the daemon never starts.
+    with replace_modules(
+        StandIn("http.server", BaseHTTPRequestHandler=_Unused),
+        StandIn("socketserver", ThreadingMixIn=_Unused),
+        StandIn("wsgiref.simple_server", make_server=None, WSGIRequestHandler=object, WSGIServer=object),
+    ):
+        import_module("prometheus_client")
+    # Only image builds use HTTP/2, and h2's connection loads large tables for header compression.
+    with replace_modules(defer_calls("h2.connection", "H2Connection")):
+        import_module("runtime.engine.docker.grpc_server")

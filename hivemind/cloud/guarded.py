@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from typing import TypeVar
-from xml.etree.ElementTree import ParseError
 
 import structlog
 import trio
@@ -19,7 +18,8 @@ ANSWER_WITHIN_S = 25.0
 """Clients wait for 30 s."""
 ADDRESS_ANSWER_WITHIN_S = 12.0
 """Shorter, since a site is down meanwhile. At AWS, a leader that gets or loses an address loses its connections."""
-_UNREADABLE = (LookupError, TypeError, ValueError, AttributeError, ParseError)
+_UNREADABLE = (LookupError, TypeError, ValueError, AttributeError, SyntaxError)
+"""Errors from parsing a response. `SyntaxError` is the base class of the XML parser's, which saves importing it."""
 
 
 async def read_answer(provider: str, answer: Awaitable[T], *, within_s: float = ANSWER_WITHIN_S) -> T:

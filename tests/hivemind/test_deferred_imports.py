@@ -117,5 +117,13 @@ finally:
     assert not modules & {
         *("asyncio", "botocore", "flask", "gotpl", "graphql", "jinja2", "jsonschema", "markdown_it", "pdb"),
         *("dns.resolver", "pygments", "quart", "rich", "werkzeug.serving", "werkzeug.test"),
-        *("greenlet", "logging.config", "sqlite3"),
+        *(
+            "greenlet",
+            "logging.config",
+            "sqlite3",
+            "h2.connection",
+            "http.server",
+            "multiprocessing",
+            "hivemind.cloud.aws",
+        ),
     }

@@ -1,0 +1,172 @@
+"""Creates the driver of a cloud provider from its credentials.
+
+Only this module imports the providers' drivers, so a daemon without a cloud provider does not load them.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
+from typing import Any
+
+import httpx2
+import msgspec
+
+from api.interfaces.cloud_instance import CloudRefusal
+from consensus.model.cloud_provider import CloudProvider
+from hivemind.cloud import aws, aws_prices, azure, azure_prices, digitalocean, gcp, hetzner
+from hivemind.cloud.credentials import (
+    AzureKey,
+    GoogleKey,
+    MachineRole,
+    Renewed,
+    azure_token,
+    bearer,
+    google_token,
+)
+from hivemind.cloud.driver import Driver
+from hivemind.cloud.prices import Prices
+from hivemind.cloud.requests import Api, Authorise, Fault
+
+_AUTHORITY = "https://login.microsoftonline.com"
+_MANAGEMENT = "https://management.azure.com"
+_AZURE_PRICES = "https://prices.azure.com"
+
+
+class DriverFactory:
+    """Creates drivers.
+
+    Args:
+        cleanup: closes the HTTP clients that the drivers need.
+        metadata_url: the metadata server that provides this machine's role, or None outside a cloud.
+    """
+
+    def __init__(self, cleanup: AsyncExitStack, metadata_url: str | None, rng: random.Random) -> None:
+        self._cleanup = cleanup
+        self._metadata_url = metadata_url
+        self._rng = rng
+
+    def create(
+        self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
+    ) -> tuple[Driver, Callable[[], Awaitable[Prices]] | None]:
+        """Return the driver, and the function that fetches prices if its machine types include none."""
+
+        def api(name: str, authorise: Authorise, fault: Callable[[httpx2.Response], Fault]) -> Api:
+            return Api(name, client, authorise, fault, rng=self._rng)
+
+        match provider.provider_type:
+            case "aws":
+                key = _constant(_aws_key(secret)) if secret else Renewed(self._open_machine_role().aws_key)
+                region = aws_prices.api_region(provider.region)
+                priced = api("AWS", aws.signing(region, key, "pricing"), aws_prices.fault)
+                prices = aws_prices.Ec2Prices(provider.region, aws.endpoint(provider, "api.pricing", region), priced)
+                return aws.Ec2(provider, api("AWS", aws.signing(provider.region, key), aws.fault)), prices.fetch
+            case "gcp":
+                token, project = self._log_in_to_google(secret, client)
+                return gcp.Gcp(provider, api("Google", bearer(token), gcp.fault), project), None
+            case "azure":
+                token, subscription = self._log_in_to_azure(provider, secret, client)
+                url = f"{(provider.endpoint or _AZURE_PRICES).rstrip('/')}/api/retail/prices"
+                public = api("Azure", _skip_authorization, azure_prices.fault)
+                return (
+                    azure.Azure(provider, api("Azure", bearer(token), azure.fault), subscription),
+                    azure_prices.AzurePrices(provider.region.lower(), url, public).fetch,
+                )
+            case "hetzner":
+                return hetzner.Hetzner(provider, api("Hetzner", bearer(_parse_token(secret)), hetzner.fault)), None
+            case "digitalocean":
+                login = bearer(_parse_token(secret))
+                return digitalocean.DigitalOcean(provider, api("DigitalOcean", login, digitalocean.fault)), None
+
+    def _log_in_to_google(
+        self, secret: str, client: httpx2.AsyncClient
+    ) -> tuple[Callable[[], Awaitable[str]], Callable[[], Awaitable[str]]]:
+        """Return the functions that fetch the access token and the project."""
+        if not secret:
+            role = self._open_machine_role()
+            return Renewed(role.google_token), Renewed(lambda: _without_expiry(role.google_project()))
+        try:
+            key = msgspec.convert(_parse_object(secret), GoogleKey)
+        except msgspec.ValidationError as error:
+            raise CloudRefusal(f"secret: expected the JSON key of a service account: {error}") from error
+        return Renewed(lambda: google_token(client, key)), _constant(key.project_id)
+
+    def _log_in_to_azure(
+        self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
+    ) -> tuple[Callable[[], Awaitable[str]], Callable[[], Awaitable[str]]]:
+        """Return the functions that fetch the access token and the subscription."""
+        if not secret:
+            role = self._open_machine_role()
+            return (
+                Renewed(lambda: role.azure_token(f"{_MANAGEMENT}/")),
+                Renewed(lambda: _without_expiry(role.azure_subscription())),
+            )
+        # As `az ad sp create-for-rbac` prints it, with and without --json-auth.
+        fields = _parse_object(secret)
+        key = AzureKey(
+            tenant=_get_field(fields, "tenantId", "tenant"),
+            client_id=_get_field(fields, "clientId", "appId"),
+            client_secret=_get_field(fields, "clientSecret", "password"),
+            subscription=str(fields.get("subscriptionId", "")),
+            # A custom endpoint has its own login server.
+            authority=str(fields.get("activeDirectoryEndpointUrl") or provider.endpoint or _AUTHORITY),
+        )
+        if not key.subscription and "/" not in provider.project:
+            raise CloudRefusal("project: expected SUBSCRIPTION/GROUP, because the secret has no subscriptionId")
+        resource = str(fields.get("resourceManagerEndpointUrl") or _MANAGEMENT)
+        return Renewed(lambda: azure_token(client, key, resource)), _constant(key.subscription)
+
+    def _open_machine_role(self) -> MachineRole:
+        if self._metadata_url is None:
+            raise CloudRefusal("secret: required, because the nodes of this cluster are not cloud machines")
+        # The metadata server is at an address that the URLs of users may not lead to.
+        client = httpx2.AsyncClient(trust_env=False, verify=False)
+        self._cleanup.push_async_callback(client.aclose)
+        return MachineRole(client, self._metadata_url)
+
+
+def _constant(value: Any) -> Callable[[], Awaitable[Any]]:
+    async def get() -> Any:
+        return value
+
+    return get
+
+
+async def _skip_authorization(request: httpx2.Request) -> None:
+    """Leave the request unchanged, for a public API."""
+
+
+async def _without_expiry(value: Awaitable[str]) -> tuple[str, float]:
+    return await value, float("inf")
+
+
+def _parse_token(secret: str) -> Callable[[], Awaitable[str]]:
+    if not secret or not secret.isascii() or not secret.isprintable() or " " in secret:
+        raise CloudRefusal("secret: expected an API token")
+    return _constant(secret)
+
+
+def _aws_key(secret: str) -> aws.AwsKey:
+    try:
+        return aws.read_key(secret)
+    except ValueError as error:
+        raise CloudRefusal(f"secret: {error}") from error
+
+
+def _parse_object(secret: str) -> dict[str, Any]:
+    try:
+        content = json.loads(secret)
+    except ValueError:
+        content = None
+    if not isinstance(content, dict):
+        raise CloudRefusal("secret: expected credentials as JSON")
+    return content
+
+
+def _get_field(fields: Mapping[str, Any], *names: str) -> str:
+    for name in names:
+        if isinstance(fields.get(name), str) and fields[name]:
+            return str(fields[name])
+    raise CloudRefusal(f"secret: expected a field {' or '.join(names)}")
