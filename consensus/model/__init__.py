@@ -12,6 +12,7 @@ job.py               jobs; run.py: their runs; schedule.py: cron schedules
 task.py              tasks: replicas of apps and attempts of runs; wait.py: why a placed task cannot start yet
 findings.py          what a node has found in a container, such as a closed port or a crash loop
 missing_database.py  recognises an app that lacks its database's URL, or demands TLS from it
+remedies.py          the next step for a container that fails
 older_messages.py    recovers state from the messages of older nodes
 deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
 autoscale.py         autoscaling by CPU usage

@@ -58,6 +58,7 @@ sealed.py           where the replicated state has values encrypted with the mem
 stop_order.py       the shutdown order of apps that are stopped or deleted together
 restores.py         the restores of a stack; restore_progress.py: what the restored services are doing
 stack_history.py    the deploys, failed builds and restores of a stack as one list
+root_causes.py      the first failure of a deploy or build, and the alerts that follow from it
 unserved_domains.py  the saved domains of a stack that nothing serves
 stack_property.py   the objects that are deleted with a stack
 stack_state.py      the current deploy of a stack; inferred_state.py: the same below feature level 7

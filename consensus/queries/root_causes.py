@@ -26,7 +26,7 @@ Stage = Literal[
     "clone", "test", "build", "config", "pull", "placement", "migration", "start", "health_check", "cancelled", "deploy"
 ]
 UNSUCCESSFUL = (StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK, StackDeployStatus.FAILED)
-_SUBJECT = re.compile(r"^(the update of \S+ [a-z ]+|(job )?\S+ fails): (\d+ of \d+ new replicas fail: )?")
+_SUBJECT = re.compile(r"^(the update of \S+ [a-z ]+|(job )?\S+ fails): (\d+ of \d+ new replicas fail: )?", re.ASCII)
 _DEPENDENCY = re.compile(r"(\S+), which it depends on, has (?:failed|ended): (.*)", re.DOTALL)
 """Matches the text of `describe_failed_dependency`."""
 _ADVICE = re.compile(r"\. (?=If the new|Fix the cause)|; (?=`hivemind stack rollback )")
@@ -44,7 +44,7 @@ _SENTENCES: dict[Stage, str] = {
     "start": "{} failed to start",
 }
 _STEPS: dict[str, Stage] = {CLONE: "clone", IMAGE: "build", DEPLOY: "config"}
-_VARYING = re.compile(r"\d+(?:[-:./,T ]\d+){2,}|\[\d+\]|\b0x[0-9a-f]+|\b\d{10,}")
+_VARYING = re.compile(r"\d+(?:[-:./,T ]\d+){2,}|\[\d+\]|\b0x[0-9a-f]+|\b\d{10,}", re.ASCII)
 """Matches the times, process IDs and addresses in which two runs of a program differ."""
 _ALERT_DELAY_S = 600.0
 """How long after a failed deploy an alert about its services still counts as a consequence."""

@@ -17,5 +17,7 @@ release_progress.py     waits for the hooks of a release
 replication.py          waits until volumes are in the storage pool and replicated
 rollout_progress.py     waits for the steps of a deployment, and shows them
 run_progress.py         waits for the run of a job
+root_cause.py           prints the root cause of a failed deploy, and groups its alerts
+service_lines.py        shows the services of a deploy, at a terminal or in a pipe
 stack_progress.py       waits for a stack deploy, and prints its progress and its result
 """

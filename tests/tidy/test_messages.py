@@ -17,6 +17,7 @@ _CHOOSES_ADVICE = "chooses a hint for people by the words of engines and program
 EXCEPTIONS = {
     "consensus/model/older_messages.py": "the sentences of older nodes",
     "consensus/queries/alerts.py": "compares an alert with the text that it would have now, whatever the wording",
+    "consensus/queries/root_causes.py": "words a report for people from deploys, which store only sentences",
     "hivemind/watching/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,

@@ -118,7 +118,7 @@ def shop(cluster, git, tmp_path):
 
 @pytest.mark.soak
 def test_a_rolled_back_change_and_an_exact_rollback_bring_all_kinds_back(shop):
-    assert "rolled back" in shop.env("set", *CHANGES, "CRASH=1", fails=True)
+    assert "Rolled back stack" in shop.env("set", *CHANGES, "CRASH=1", fails=True)
     assert shop.get_view() == OLD_VIEW
     shop.env("set", *CHANGES)
     assert (shop.read_values(), shop.get_view()) == (NEW, NEW_VIEW)

@@ -135,7 +135,7 @@ def test_a_deploy_calls_each_service_by_its_name_in_the_file(stack):
     text = "".join(outputs)
     assert "warning: web has its data at /cache" in text
     assert "web: waits for migrate (0 of 1 completed)" in text
-    assert "migrate fails" in text or "the update of migrate" in text
+    assert "the migration migrate failed" in text
     prose = re.sub(r"(?m)^(create|update|unchanged) .*", "", text)  # The table of changes has a column for the kind.
     assert re.findall(r"(?:\b(?:app|service) |[/'])(?:web|migrate)\b", prose) == [], text
 
@@ -144,7 +144,7 @@ def test_a_server_without_a_restart_policy_is_rolled_back_if_its_new_version_exi
     stack.write({"web": service("tell web 1; sleep 9999")})
     stack.deploy()
     stack.write({"web": service("tell usage")})
-    assert "was rolled back" in stack.deploy(code=1)
+    assert "Rolled back stack" in stack.deploy(code=1)
     assert (STORY, stack.count_running()) == (["web 1", "usage"], {"web": 1})
 
 
@@ -154,7 +154,7 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
     assert "anonymous volume" in stack.deploy()
     stack.write({**good, "web": service("exit 3")})
     text = stack.deploy(code=1)
-    assert ("the update of web was rolled back" in text, "\nweb: " in text, "anonymous" in text) == (
+    assert ("web failed to start" in text, "\nweb: " in text, "anonymous" in text) == (
         True,
         True,
         False,
@@ -256,7 +256,7 @@ def test_a_failed_change_of_a_file_fails_again(stack, kind):
         text = stack.diff()
         assert f"app web\n  - {kind}[conf]: version 1\n  + {kind}[conf]: version 2\n" in text
         assert ("line 2: working value" in text, "line 2: broken value" in text) == (kind == "configs",) * 2
-        assert "was rolled back" in stack.deploy(code=1)
+        assert "Rolled back stack" in stack.deploy(code=1)
     file.write_text("first line\nmended value\n")
     stack.deploy()
     assert stack.list_alerts() == []

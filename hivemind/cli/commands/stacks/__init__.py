@@ -7,6 +7,7 @@ databases.py ``hivemind database add`` and ``rm``
 env.py       ``hivemind env …``: the variables in a stack's settings
 fields.py    ``hivemind set`` and ``unset``: the settings of a stack's service
 git.py       the flags and commands for stacks that follow a git repository
+git_runs.py  follows the run that builds and deploys such a stack
 previews.py  ``hivemind stack previews …``: copies of a stack for pull requests
 rollback.py  ``hivemind rollback``: undoes the last change of a stack
 run.py       ``hivemind stack run`` and ``compose run``: a command in a new container of a service
