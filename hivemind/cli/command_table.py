@@ -155,7 +155,7 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
         "volume restore", "volume backup-schedule restore", "volume kept restore", "database restore",
     ),
     "`hivemind rollback STACK` undoes the last change of code or settings in all services of a stack.": (
-        "stack rollback", "app rollback", "deployment rollback", "helm rollback", "pipeline rerun",
+        "app rollback", "deployment rollback", "helm rollback", "pipeline rerun",
     ),
     "`hivemind stack rollback --with-data` rolls back a stack's code and data together.": ("volume rollback",),
     "`hivemind backup undo` reverts the restore of a whole stack.": ("volume undo", "database undo"),

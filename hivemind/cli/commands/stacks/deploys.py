@@ -353,6 +353,8 @@ def rollback(
     current variables, until the next push. --to N --exact also restores its variables.
 
     Volume data is kept, unless you add --with-data to undo a migration too. `backup undo` reverses that.
+
+    To undo the last change of code or settings in any stack, use `hivemind rollback STACK`.
     """
     if exact and number is None:
         raise click.UsageError(f"--exact needs --to N; `hivemind stack history {name} --all` lists the deploys")
