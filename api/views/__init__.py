@@ -40,6 +40,7 @@ guard_warnings.py  warnings about workloads whose guards a node without the over
 survival.py        what stops if a node fails
 stack_intent.py    what a stack lacks of its commit and settings, and its manual changes
 stack_cause.py     the root cause of a failed deploy, its effect on the site, and the next step
+stack_topology.py  the domains, services, databases and volumes of a stack, and their connections
 stack_layers.py    the data that a stack's services have outside their volumes, and how to keep it
 stack_history.py   the entries of a stack's history; stack_summary.py: its one status
 restore.py         the restores of stacks
