@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -131,11 +131,18 @@ def warn_of_env_file(stack: str, values: Mapping[str, str], names: Collection[st
 
 
 def warn_of_development_file(
-    folder: Path, read: Callable[[Path], bytes], document: Mapping[str, Any], command: str
+    folder: Path, read: Callable[[Path], bytes], files: Sequence[Path], document: Mapping[str, Any], command: str
 ) -> list[str]:
-    """Warn if the compose project runs a development server, or leaves out the application that `command` deploys."""
-    from api.formats.detection.candidates import describe_unused, find_unused_application, warn_of_development_servers
+    """Return the signs that the compose `files`, loaded as `document`, are meant for development.
+
+    `command` would deploy the application beside them instead.
+    """
+    from api.formats.detection import candidates
     from api.formats.detection.folder import Folder
 
-    unused = find_unused_application(Folder(folder, read), document)
-    return [*describe_unused(unused, "the compose file", f"`{command}`"), *warn_of_development_servers(document)]
+    unused = candidates.find_unused_application(Folder(folder, read), document)
+    return [
+        *candidates.describe_unused(unused, "the compose file", f"`{command}`"),
+        *candidates.warn_of_development_servers(document),
+        *candidates.warn_of_production_file(Folder(folder, read), files),
+    ]

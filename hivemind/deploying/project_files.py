@@ -154,7 +154,7 @@ def read_project(
         )
         if application.flags and generated is None and not inputs.has_own_files:
             command = f"hivemind stack deploy {project.name} {application.flags}"
-            for warning in warn_of_development_file(Path.cwd(), read_file, project.document, command):
+            for warning in warn_of_development_file(Path.cwd(), read_file, chosen, project.document, command):
                 report(DeployWarning(warning))
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)

@@ -1,10 +1,10 @@
-"""Recognises a compose file for development: it leaves out the application beside it, or runs a development server."""
+"""Recognises a compose file that is meant for development, such as one with only a database for the application."""
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,24 @@ _MAIN_FILES = {"node": ("package.json",), "python": ("requirements.txt", "pyproj
 _DEVELOPMENT_SERVER = re.compile(
     r"\b(?:manage\.py runserver|nodemon|(?:(?:npm|pnpm|yarn|bun)(?: run)?|next|nuxt|nuxi|astro|vite|fastapi) dev)\b"
 )
+_PRODUCTION_FILES = tuple(
+    f"{name}{separator}{stage}.{ending}"
+    for name in ("compose", "docker-compose")
+    for separator in ".-"
+    for stage in ("prod", "production")
+    for ending in ("yaml", "yml")
+)
+
+
+def warn_of_production_file(folder: Folder, files: Sequence[Path]) -> list[str]:
+    """Return a warning if the folder has a compose file for production, and `files` include none."""
+    name = folder.find(*_PRODUCTION_FILES)
+    if not name or any(file.name in _PRODUCTION_FILES for file in files):
+        return []
+    return [
+        f"this deploys {files[0].name}, which may be for development, without {name}; to use that, give"
+        f" `--file {name}`, after `--file {files[0].name}` if it only overrides settings"
+    ]
 
 
 def warn_of_development_servers(document: Mapping[str, Any]) -> list[str]:

@@ -16,6 +16,7 @@ from api.formats.detection.candidates import (
     find_application,
     find_unused_application,
     warn_of_development_servers,
+    warn_of_production_file,
 )
 from api.formats.detection.database_use import find_database_variables
 from api.formats.detection.description import InspectionRequest, ProjectDescription
@@ -91,6 +92,7 @@ def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Map
         warnings=[
             *describe_unused(unused, "the compose file", "the format `dockerfile`"),
             *warn_of_development_servers(project.document),
+            *warn_of_production_file(folder, files),
         ],
         application=unused,
         method="compose",

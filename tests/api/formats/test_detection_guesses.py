@@ -462,3 +462,10 @@ def test_a_development_server_in_a_compose_file_gets_a_warning(make, monkeypatch
     folder = make({"compose.yaml": f"services:\n  app:\n    build: .\n    command: {command}", "Dockerfile": "FROM a"})
     warnings = read_warnings(folder, monkeypatch, flags="--type dockerfile")[1]
     assert ("service app runs a development server" in warnings) == is_expected
+
+
+@pytest.mark.parametrize("selected", ["compose.yaml", "compose.yaml:compose.prod.yml"])
+def test_an_unused_compose_file_for_production_gets_a_warning(make, monkeypatch, selected):
+    files = dict.fromkeys(("compose.yaml", "compose.prod.yml"), "services: {app: {image: a}}")
+    warnings = read_warnings(make({**files, ".env": f"COMPOSE_FILE={selected}"}), monkeypatch, flags="--prune")[1]
+    assert ("`--file compose.prod.yml`" in warnings) == ("prod" not in selected)
