@@ -123,7 +123,7 @@ def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
     page.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_text("web service")).to_be_visible()
     page.get_by_role("button", name="Deploy", exact=True).click()
-    expect(page.get_by_role("row", name="web").get_by_text("running")).to_be_visible()
+    expect(page.get_by_role("list", name="services").get_by_text("running")).to_be_visible()
 
     open_tab(page, "Settings")
     expect(file).to_have_value("services:\n  web: {image: hivemind/whoami}")

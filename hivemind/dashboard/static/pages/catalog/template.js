@@ -12,7 +12,7 @@ import { Problem, prose } from "../../parts/state.js";
 import { Plan } from "../deploy/compose-form.js";
 import { useDomain } from "../new-stack/common.js";
 import { planAtomically } from "../stacks/atomic.js";
-import { CancelDeploy, DeployResult, useDeploy } from "../stacks/deploy-result.js";
+import { CancelDeploy, DeployHeadline, DeployResult, useDeploy } from "../stacks/deploy-result.js";
 import { LATENCY } from "../stacks/durability.js";
 import { StackStatus } from "../stacks/sites.js";
 import { Logo } from "./logo.js";
@@ -135,5 +135,5 @@ function Result({ answer: { name, addresses, logins, instructions, template, dep
     ${addresses.length > 0 && !logins.length && html`<p>The template specifies no login: see ${link(template.website) || "the app's manual"}. Log in as soon as it runs: many apps have a well-known default password, or make their first visitor the admin.</p>`}
     ${instructions && html`<pre class="last" tabindex="0" aria-label="The template's instructions">${instructions}</pre>`}
   <//>
-  ${stack && deploy && html`<${Panel} title=${`Deploy #${number}`} kind="rollout" actions=${html`<${CancelDeploy} stack=${name} deploy=${deploy} />`}><${DeployResult} stack=${stack} deploy=${deploy} /><//>`}`;
+  ${stack && deploy && html`<${Panel} title=${`Deploy #${number}`} kind="rollout" actions=${html`<${CancelDeploy} stack=${name} deploy=${deploy} />`}><${DeployHeadline} deploy=${deploy} /><${DeployResult} stack=${stack} deploy=${deploy} /><//>`}`;
 }

@@ -49,6 +49,12 @@ export const CancelDeploy = ({ stack, deploy }) =>
     about="Its changes are rolled back, unless it is the stack's first deploy. A running migration finishes first, and its changes to the data stay."
     run=${() => post(`${pathOf(stack, deploy.number)}/cancel`)} />`;
 
+/** @param {{deploy: any}} props */
+export function DeployHeadline({ deploy }) {
+  const [headline, tone] = headlineOf(deploy);
+  return html`<div class="progress" role="status"><${Status} of=${headline} tone=${tone} /></div>`;
+}
+
 /** @param {{done: number, total: number}} props */
 export const ProgressBar = ({ done, total }) => html`<p>${done} of ${total} services done</p><progress max=${total} value=${done} aria-label="Services that are done"></progress>`;
 

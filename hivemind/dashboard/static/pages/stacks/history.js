@@ -14,7 +14,7 @@ import { Ago, Loading, Problem, Status } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { StepLog } from "../pipelines/log.js";
 import { Cause } from "./cause.js";
-import { CancelDeploy, DeployResult, headlineOf, useDeploy } from "./deploy-result.js";
+import { CancelDeploy, DeployHeadline, DeployResult, useDeploy } from "./deploy-result.js";
 import { RollBack } from "./roll-back.js";
 
 const NAMED = 3;
@@ -98,7 +98,7 @@ export function HistoryEntry({ stack, id }) {
   const title = html`${name} <span class="faint">${entry.author && `by ${entry.author}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
   return html`<${Panel} title=${title} kind="rollout" actions=${html`<${Actions} stack=${stack} entry=${entry} />`}>
       <${Problem} error=${error} />
-      <div class="progress" role="status">${deploy ? html`<${Status} of=${headlineOf(deploy)[0]} tone=${headlineOf(deploy)[1]} />` : html`<${Result} entry=${entry} />`}</div>
+      ${deploy ? html`<${DeployHeadline} deploy=${deploy} />` : html`<div class="progress" role="status"><${Result} entry=${entry} /></div>`}
       ${deploy ? html`<${DeployResult} stack=${stack} deploy=${deploy} />` : html`<${Outcome} stack=${stack} entry=${entry} />`}
     <//>
     ${deploy && html`<${Changes} title="Changes" changes=${deploy.changes} />`}
