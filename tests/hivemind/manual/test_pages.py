@@ -35,6 +35,12 @@ def test_the_index_has_all_pages_with_their_titles() -> None:
     assert not wrong, f"hivemind/docs/{INDEX}.md has other titles for {', '.join(wrong)}"
 
 
+def test_reference_pages_open_with_a_paragraph() -> None:
+    """A reader who arrives from a search needs the page's purpose before a table, a command or another heading."""
+    after_title = {page.stem: parse_page(page)[3].type for page in (DOCS / "reference").glob("*.md")}
+    assert [topic for topic, kind in after_title.items() if kind != "paragraph_open"] == []
+
+
 _UNTAGGED = re.compile(
     r"""(?:\bimage"?: "?|--image[ =])([a-z][\w./-]*)(?![\w./:@…-])"""
     r"|hivemind run [^\n`#]*? (nginx|postgres|redis|mysql|mariadb|alpine|busybox)(?![\w./:-])"
