@@ -41,6 +41,8 @@ export function Contents({ stack }) {
   const alerts = useRows(locateRows("/alerts", name));
   const domains = useRows(locateRows("/domains", name), { every: 10 });
   const volumes = useRows(locateRows("/volumes", name), { every: 10 });
+  // The namespace may also have jobs that the stack's files lack.
+  const jobs = useRows(locateRows("/jobs", name));
   const { data: deploy, error } = useDeploy(name, stack.last_deploy?.number);
   const open = alerts.rows?.filter((alert) => alert.status !== "resolved") ?? [];
   const others = open.filter((alert) => !isReported(stack, alert));
@@ -48,9 +50,9 @@ export function Contents({ stack }) {
     ${stack.clone_of &&
     html`<p class="caution" role="note">This is a clone of <a href=${to("stacks", stack.clone_of)}>${stack.clone_of}</a>, without its domains and schedules.
       ${stack.blocks_outbound ? " Outbound traffic is blocked." : " It may reach the internet."}</p>`}
-    <${Problem} error=${error ?? alerts.error ?? domains.error ?? volumes.error} />
+    <${Problem} error=${error ?? alerts.error ?? domains.error ?? volumes.error ?? jobs.error} />
     <${LastDeploy} stack=${stack} deploy=${deploy}><${RelatedAlerts} rows=${open.filter((alert) => isReported(stack, alert))} /><//>
     ${others.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${others} first=${SHOWN_ALERTS} /><//>`}
-    <${Topology} stack=${stack} domains=${domains.rows ?? []} volumes=${volumes.rows?.filter((one) => !one.snapshot) ?? []} states=${refineStatuses(stack, deploy)} />
+    <${Topology} stack=${{ ...stack, jobs: jobs.rows ?? stack.jobs }} domains=${domains.rows ?? []} volumes=${volumes.rows?.filter((one) => !one.snapshot) ?? []} states=${refineStatuses(stack, deploy)} />
   </div>`;
 }
