@@ -336,7 +336,9 @@ class StackView:
 
     @cached_property
     def cause(self) -> StackFailureCause | None:
-        return describe_stack_cause(self._state, self.name, shows_logs=self._shows_logs)
+        return describe_stack_cause(
+            self._state, self.name, shows_logs=self._shows_logs, shows_variables=self._shows_variables
+        )
 
     @cached_property
     def summary(self) -> StackSummary:

@@ -6,6 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from api.views.app import app_item
 from api.views.domain import count_serving
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.database_logins import name_reference
@@ -59,7 +60,7 @@ _STEPS: dict[Stage, tuple[StepKind, str]] = {
     "config": ("view_logs", "Correct the stack's files or settings, and deploy again."),
     "pull": ("registry_login", "Correct the image's name, or log in to its registry."),
     "placement": ("view_nodes", "Lower the service's requirements, or add a node."),
-    "migration": ("edit_variables", "Correct the variable, config file or command, and deploy again."),
+    "migration": ("view_logs", "Correct the migration or its settings, and deploy again."),
     "start": ("edit_variables", "Correct the variable, config file or command, and deploy again."),
     "health_check": ("edit_service", "Check the service's port and health check, and deploy again."),
     "cancelled": ("deploy", "Deploy again when you are ready."),
@@ -100,7 +101,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
         blocked: the services that only waited for `service`.
         also_failed: the services with a failure of their own.
         site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
-            later deploy has followed.
+            later deploy has followed, or if a service is down after the rollback.
         outcome: the effect on the stack and its site, in words.
         alerts: the IDs of the raised alerts that follow from this failure.
     """
@@ -130,17 +131,21 @@ class AlertCause(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def describe_stack_cause(state: State, stack: str, *, shows_logs: bool) -> StackFailureCause | None:
+def describe_stack_cause(
+    state: State, stack: str, *, shows_logs: bool, shows_variables: bool
+) -> StackFailureCause | None:
     """Return the cause of the stack's unresolved failure; None if it has none."""
-    entry = find_unresolved_failure(state, stack)
-    return None if entry is None else _describe(state, stack, entry, is_unresolved=True, shows_logs=shows_logs)
+    entry = _find_present_failure(state, stack)
+    if entry is None:
+        return None
+    return _describe(state, stack, entry, is_unresolved=True, shows_logs=shows_logs, shows_variables=shows_variables)
 
 
 def describe_deploy_cause(state: State, row: StackDeploy, *, shows_logs: bool) -> StackFailureCause | None:
     """Return the cause of a deploy's failure; None if it has not failed."""
     if row.status not in UNSUCCESSFUL:
         return None
-    entry = find_unresolved_failure(state, row.stack)
+    entry = _find_present_failure(state, row.stack)
     if entry is not None and entry.row is row:
         return _describe(state, row.stack, entry, is_unresolved=True, shows_logs=shows_logs)
     return _describe(state, row.stack, Entry((row.number, 0), row), is_unresolved=False, shows_logs=shows_logs)
@@ -149,7 +154,7 @@ def describe_deploy_cause(state: State, row: StackDeploy, *, shows_logs: bool) -
 def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
     """Return the failed deploy or build that an alert only repeats; None for other alerts."""
     stack = find_resource_namespace(state, alert.resource) if alert.topic[0] in _CONSEQUENCES else None
-    entry = None if stack is None else find_unresolved_failure(state, stack)
+    entry = None if stack is None else _find_present_failure(state, stack)
     cause = None if entry is None else explain_entry(state, entry)
     if stack is None or entry is None or cause is None or alert.id not in list_following_alerts(state, entry, cause):
         return None
@@ -157,13 +162,28 @@ def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
     return AlertCause(stack=stack, entry=entry.number or "", message=f"{subject} failed: {cause.message}")
 
 
+def is_overtaken(state: State, stack: str, entry: Entry) -> bool:
+    """Return whether a deploy was rolled back and a service is down now, which that deploy does not explain."""
+    apps = (state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack))
+    is_undone = entry.row.status is StackDeployStatus.ROLLED_BACK
+    return is_undone and any(app_item(state, app).status == "failed" for app in apps)
+
+
+def _find_present_failure(state: State, stack: str) -> Entry | None:
+    entry = find_unresolved_failure(state, stack)
+    return None if entry is None or is_overtaken(state, stack, entry) else entry
+
+
 def _describe(
-    state: State, stack: str, entry: Entry, *, is_unresolved: bool, shows_logs: bool
+    state: State, stack: str, entry: Entry, *, is_unresolved: bool, shows_logs: bool, shows_variables: bool = True
 ) -> StackFailureCause | None:
     if (cause := explain_entry(state, entry)) is None:
         return None
     row = entry.row if isinstance(entry.row, StackDeploy) else None
     site = _observe_site(state, stack) if is_unresolved else None
+    variables = _list_discarded_variables(row)
+    subject = ", ".join(variables) if shows_variables else "the variables"
+    discarded = f"The change of {subject} was discarded." if variables else ""
     return StackFailureCause(
         entry=entry.number or "",
         deploy=None if row is None else row.number,
@@ -177,7 +197,7 @@ def _describe(
         blocked=list(cause.blocked),
         also_failed=list(cause.also_failed),
         site=site,
-        outcome=" ".join(filter(None, (_describe_effect(row), _SITES.get(site)))),
+        outcome=" ".join(filter(None, (_describe_effect(row), _SITES.get(site), discarded))),
         next_step=_choose_step(state, stack, row, cause, shows_logs=shows_logs),
         alerts=list_following_alerts(state, entry, cause) if is_unresolved else [],
     )
@@ -189,6 +209,13 @@ def _describe_effect(row: StackDeploy | None) -> str:
     target = "the previous deploy" if row.adoption is None else "the compose project"
     effects = {StackDeployStatus.ROLLED_BACK: "Rolled back", StackDeployStatus.ROLLING_BACK: "Rolling back"}
     return f"{effects[row.status]} to {target}." if row.status in effects else ""
+
+
+def _list_discarded_variables(row: StackDeploy | None) -> list[str]:
+    """Return the variables of a deploy that changed nothing else and was rolled back, such as ``MODE of web``."""
+    names = row.source.settings if row is not None and row.status is StackDeployStatus.ROLLED_BACK else ()
+    is_all = all(each.startswith("variable ") for each in names)
+    return [each.removeprefix("variable ") for each in names] if is_all else []
 
 
 def _observe_site(state: State, stack: str) -> Site:
@@ -228,13 +255,22 @@ def _choose_step(
         # The cause already has the logs of a container that has exited.
         is_helpful = remedy and not remedy.endswith("shows the whole output")
         text = remedy if is_helpful else suggest_correction(cause.reason)
+        if not is_helpful and cause.stage == "migration" and "check the logs" in text:
+            text = "check the logs, correct the migration or its settings, then deploy again"
     if cause.advice:
         summary = "Roll back to the previous version, or fix the cause and deploy again."
         return StackNextStep(kind="roll_back", text=f"{text}; {cause.advice}", summary=summary)
     if "out of memory" in cause.reason:
         kind, summary = "edit_service", "Raise the service's memory limit."
+    elif cause.stage in ("start", "migration", "health_check") and _list_discarded_variables(row):
+        # Another deploy would not have the discarded values.
+        kind, summary = "edit_variables", "Correct the variable's value, and save it again."
+        text = "correct the variable's value, then set it again"
+    elif "since the update" in cause.reason:
+        kind, summary = "deploy", "Find out why requests to the new version fail, and deploy again."
+        text = "find out why requests to the new version fail, then deploy again"
     if CANNOT_RUN_IMAGE in cause.reason:
-        kind, summary = "edit_service", "Start a node with Docker or Podman, or use the image hivemind/whoami."
+        kind, summary = "edit_service", "Start a node with Docker or Podman."
     return StackNextStep(kind=kind, text=text, summary=summary)
 
 

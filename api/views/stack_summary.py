@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.app import AppItem
+from api.views.stack_cause import is_overtaken
 from api.views.stack_history import StackHistoryEntry, describe_entry
 from api.views.stack_intent import StackUnapplied
 from api.views.stack_source import StackSource
@@ -46,6 +47,7 @@ class StackSummary(Struct, frozen=True, kw_only=True):
         message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
+        reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
     """
 
     status: str
@@ -53,6 +55,7 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     message: str
     entry: str | None = None
     headline: str = ""
+    reason: str = ""
 
 
 class Observed(Struct, frozen=True, kw_only=True):
@@ -76,12 +79,17 @@ def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float)
         return replace(summary, headline=_make_sentence(f"{_name_briefly(item)} {verb}"))
     newest = _describe_once(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
-    if failed is None and (entry := _find_failed_run(stack, entries)) is not None:
+    entry = _find_failed_run(stack, entries) if failed is None else entries[-1]
+    if failed is None and entry is not None:
         failed = _describe_once(state, entry, now_s, watch_s)
-    if failed is not None and failed is newest and (cause := explain_entry(state, entries[-1])) is not None:
+    is_past = entry is not None and is_overtaken(state, stack.name, entry)
+    cause = None if entry is None or is_past else explain_entry(state, entry)
+    if cause is not None and failed is newest:
         stack = replace(stack, services=[_mark_blocked(each, cause.blocked) for each in stack.services])
     summary = _add_unapplied(_summarise_settled(state, stack, failed), stack)
-    return replace(summary, headline=_make_sentence(_write_headline(state, stack, summary, failed)))
+    reason = cause.message if cause is not None and summary.entry is not None else summary.reason
+    headline = _write_headline(state, stack, summary, None if is_past else failed)
+    return replace(summary, headline=_make_sentence(headline), reason=reason)
 
 
 def _describe_once(state: State, entry: Entry, now_s: float, watch_s: float) -> StackHistoryEntry:
@@ -93,7 +101,8 @@ def _describe_once(state: State, entry: Entry, now_s: float, watch_s: float) -> 
 
 
 def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
-    return replace(service, status="blocked") if service.name in blocked and service.status not in WELL else service
+    """A service whose containers fail does not merely wait."""
+    return replace(service, status="blocked") if service.name in blocked and service.status == "deploying" else service
 
 
 def _write_headline(state: State, stack: Observed, summary: StackSummary, failed: StackHistoryEntry | None) -> str:
@@ -186,15 +195,16 @@ def _compare_with_repository(state: State, stack: Observed, version: str) -> Sta
         return None
     remedy = f"the next push or {name_deploy_command(state, stack.name)} deploys the newest commit"
     if source.poll_error:
-        reason = source.poll_error.partition("\n")[0]
-        return _make("unreadable", "bad", f"{version} is running, but the repository cannot be read: {reason}")
+        reason = "the repository cannot be read: " + source.poll_error.partition("\n")[0]
+        return replace(_make("unreadable", "bad", f"{version} is running, but {reason}"), reason=reason)
     if source.rolled_back:
         return _make("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
     if source.drifted:
         changed = _join([each.name for each in source.drift])
         return _make("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
     if source.ignored_file is not None:
-        return _make("running", "warning", f"{version} is running, but {source.ignored_file.describe(stack.name)}")
+        reason = source.ignored_file.describe(stack.name)
+        return replace(_make("running", "warning", f"{version} is running, but {reason}"), reason=reason)
     return None
 
 

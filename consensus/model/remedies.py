@@ -9,7 +9,7 @@ _FULL = "o space left on device"
 _IN_STACK = " (in a stack, use `hivemind set {app}` instead, or edit the compose file)"
 """The next deploy of a stack reverts what `app update` has changed."""
 CANNOT_RUN_IMAGE = "the process engine cannot run the image"
-_USE_DOCKER = "start a node with Docker or Podman, or use the image hivemind/whoami"
+_USE_DOCKER = "start a node with Docker or Podman (--runtime docker), or try hivemind/whoami as a web service"
 _STEPS = (
     (CANNOT_RUN_IMAGE, _USE_DOCKER),
     (

@@ -9,14 +9,30 @@ import click
 
 from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.terminal.remarks import print_remark
+from hivemind.watching.service_lines import lower_first
 
 _MOST_NAMED = 5
+
+
+def has_root_cause(summary: Mapping[str, Any]) -> bool:
+    """Return whether a stack's summary names the cause of a failed deploy or build."""
+    return bool(summary.get("entry") and summary.get("reason"))
+
+
+def describe_summary(summary: Mapping[str, Any]) -> tuple[str, str]:
+    """Return a stack's status and its explanation, for a table. A failure gets the headline and the root cause."""
+    if not has_root_cause(summary):
+        return summary["status"], summary["message"]
+    # The services of a failed first deploy keep the status `deploying`, although no deploy is in progress.
+    status = "failed" if summary["status"] == "deploying" else summary["status"]
+    return status, f"{lower_first(summary['headline']).removesuffix('.')}: {summary['reason']}"
 
 
 def print_evidence(stack: str, cause: FailureCause) -> None:
     """Print the last log lines of the first failure, and the other services that have failed."""
     click.echo(cause.logs or "", nl=False, err=True)
-    if cause.container_id is not None:
+    # Without output, the container may never have been created, as when its image is missing.
+    if cause.logs and cause.container_id is not None:
         click.echo(f"Full logs: hivemind container logs {cause.container_id}", err=True)
     if cause.also_failed:
         command = f"hivemind stack logs {stack} --entry {cause.entry}"

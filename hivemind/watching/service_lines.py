@@ -27,6 +27,9 @@ _BRIEF_STEPS = re.compile(r"(starting|stopping|restarting|updating|deployment \w
 """Matches the short steps before and after a rollout, which are no news once the service has a line."""
 _EXIT = re.compile(r"(?:^|(?<=; ))exited with code [1-9]\d*")
 _NUMBER = re.compile(r"(\d+ of \d+)|\d+")
+_COUNTS = re.compile(r"\d+ of \d+")
+_DEADLINE = re.compile(r"(waiting up to|awaited until) \d")
+"""Matches a clause that means nothing without the one before it."""
 _MOST_NAMED = 3
 
 
@@ -106,7 +109,8 @@ class ServiceLines:
         # If a crash makes the deploy fail, the final report has the exit code.
         for clause in _EXIT.sub("crashed", line.text).split("; "):
             key = "watching" if clause.startswith("watching ") else _NUMBER.sub(r"\1", clause)
-            if key not in printed and not (printed and _BRIEF_STEPS.fullmatch(clause)):
+            is_minor = (printed and _BRIEF_STEPS.fullmatch(clause)) or (not news and _DEADLINE.match(clause))
+            if key not in printed and not is_minor:
                 news.append(clause)
             printed.add(key)
         if news:
@@ -134,8 +138,9 @@ def _describe_service(service: ServiceProgress) -> StatusLine:
     if service.state == "failed":
         return StatusLine(service.name, "bad", "failed")
     text = lower_first(service.message)
-    # The message of a rollout has its own counts.
-    if service.state != "waiting" or service.deployment_id is None:
+    # The message of a rollout or of a wait has its own counts, and a single replica that is not ready needs none.
+    is_counted = _COUNTS.search(text) or (service.state == "waiting" and service.deployment_id is not None)
+    if not is_counted and (service.ready, service.wanted) != (0, 1):
         text = _add_counts(text, service.ready, service.wanted)
     return StatusLine(service.name, _MARKS.get(service.state, "busy"), text)
 

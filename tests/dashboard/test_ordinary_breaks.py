@@ -109,7 +109,7 @@ DEPLOY_STEPS = {
     "variable": "Correct the variable",
     "memory": "memory limit",
     "late-crash": "deploy again",
-    "migration": "Correct the variable",
+    "migration": "Correct the migration",
 }
 """The cluster's next step for a failed deploy, where the service's own page has other words."""
 

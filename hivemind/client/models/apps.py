@@ -431,7 +431,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
         blocked: the services that only waited for `service`.
         also_failed: the services with a failure of their own.
         site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
-            later deploy has followed.
+            later deploy has followed, or if a service is down after the rollback.
         outcome: the effect on the stack and its site, in words.
         alerts: the IDs of the raised alerts that follow from this failure.
     """

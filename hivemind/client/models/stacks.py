@@ -174,6 +174,7 @@ class StackSummary(Struct, frozen=True, kw_only=True):
         message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
+        reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
     """
 
     status: str
@@ -181,6 +182,7 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     message: str
     entry: str | None = None
     headline: str = ""
+    reason: str = ""
 
 
 class Stack(Struct, frozen=True, kw_only=True):

@@ -108,7 +108,7 @@ def test_the_history_names_what_changed_and_a_rollback_restores_any_deploy(stack
     text = deploy(stack, {"web": server("web2")})
     assert (f"{stack.name}/web" in text, "\nweb: running (1 of 1)\n" in text) == (False, True), text
     deploy(stack, {"web": server("web3", is_broken=True)}, code=1)
-    assert "deploy 3 was rolled back: the update of web" in stack.run("stack", "info", stack.name)
+    assert "deploy 3 failed and was rolled back: web " in stack.run("stack", "info", stack.name)
     stack.run("stack", "rollback", stack.name, "--to", "1")
     assert list_changes(stack, first) == []
     rows = json.loads(stack.run("stack", "history", stack.name, "-o", "json"))

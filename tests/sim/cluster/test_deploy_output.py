@@ -6,12 +6,14 @@ import json
 import time
 
 import pytest
+import trio
 
 from runtime.health import sockets
 from tests.sim.cluster import test_repeated_deploys, test_stack_history
 from tests.sim.cluster.test_measured_states import inspect_sockets, listen
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, service
 from tests.support.screen import run_at_terminal
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 stack, blog = test_repeated_deploys.stack, test_stack_history.blog
@@ -21,9 +23,20 @@ CHECK = f"test $$MODE != bad || echo {ERROR}; test $$MODE != bad || exit 3"
 
 
 @pytest.fixture
-def one(simulate, monkeypatch):
+def faults():
+    """While this list is not empty, the program `serve` crashes."""
+    return []
+
+
+@pytest.fixture
+def one(simulate, monkeypatch, faults):
+    async def serve(process):
+        while not faults:  # noqa: ASYNC110
+            await trio.sleep(1)
+        return 4
+
     monkeypatch.setattr(sockets, "inspect_sockets", inspect_sockets)
-    return simulate(nodes=1, programs={"listen": listen})
+    return simulate(nodes=1, programs={"listen": listen, "serve": serve})
 
 
 def write(stack, *, migrates, mode="good"):
@@ -62,7 +75,7 @@ def test_a_terminal_gets_one_line_for_each_service_and_the_result(stack, migrate
         lines = watch(stack, *words, code=1)
         assert len(lines) <= 15, lines
         assert_reported_once(" ".join(lines))
-        assert "The site is serving." in " ".join(" ".join(lines).split())
+        assert "The site is serving. The change of MODE was discarded." in " ".join(" ".join(lines).split())
         assert sum("blocked by migrate" in line for line in lines) == 2 * migrates
     assert_reported_once(" ".join(watch(stack, "stack", "info", stack.name)))
 
@@ -89,7 +102,26 @@ def test_the_services_that_wait_for_a_failed_migration_are_blocked(stack):
     assert_reported_once(" ".join(lines))
     info = stack.run("stack", "info", stack.name)
     assert_reported_once(info)
-    assert ("web is blocked" in info, "deploying" in info, "The site is down." in info) == (True, False, True), info
+    assert (info.count("blocked"), "deploying" in info, "The site is down." in info) == (2, False, True), info
+    for text in (info, stack.run("stack", "ls", "--no-trunc")):
+        assert "deploy 1 failed: the migration migrate failed: exited with code 3" in text
+        assert "has not taken effect" not in text
+
+
+@pytest.mark.parametrize("is_rolled_back", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_a_later_crash_is_not_attributed_to_a_deploy_that_was_rolled_back(stack, faults, is_rolled_back):
+    web = service("serve", restart="always", depends_on=AFTER_MIGRATION)
+    stack.write({"migrate": service("true"), "web": web})
+    stack.deploy()
+    if is_rolled_back:
+        stack.write({"migrate": service(f"echo {ERROR}; exit 3"), "web": {**web, "environment": {"MODE": "new"}}})
+        stack.deploy(code=1)
+    faults.append("corrupt file")
+    wait_until(lambda: stack.get("/apps/web")["status"] == "failed", 120, "the crash", poll_s=5)
+    found, info = stack.get(f"/stacks/{stack.name}"), stack.run("stack", "info", stack.name)
+    assert (found["cause"], found["summary"]["headline"]) == (None, "Service web has failed.")
+    assert ("exited with code 4" in info, "blocked" in info, ERROR in info) == (True, False, False), info
+    assert info.count("Next: ") == 1, info
 
 
 @pytest.mark.soak

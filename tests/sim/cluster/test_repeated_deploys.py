@@ -161,7 +161,7 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
     ), text
     listed = stack.run("stack", "ls")
     assert "deploy_failed" in listed
-    assert "deploy 1 is running, but deploy 2 was rolled back: the update of web" in listed
+    assert "deploy 2 failed and was rolled back: web failed to start" in listed
     assert "no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
     stack.write(good)
     stack.deploy()

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from consensus.queries.root_causes import drop_repeated_runs
+from tests.api.conftest import Client
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
 
@@ -30,6 +31,7 @@ async def test_services_that_wait_for_a_failed_migration_are_blocked(clock, worl
     assert (cause["blocked"], cause["also_failed"]) == ([*(f"job{i}" for i in range(workers)), "web"], [])
     assert cause["site"] == ("down" if is_first else "serving")
     assert stack["summary"]["headline"] == ("Deploy 1 failed." if is_first else "Deploy 2 failed and was rolled back.")
+    assert stack["summary"]["reason"] == cause["message"]
     assert alerts
     assert cause["alerts"] == sorted(each["id"] for each in alerts)
     assert {each["cause"]["entry"] for each in alerts} == {cause["entry"]}
@@ -47,6 +49,37 @@ async def test_a_later_success_resolves_the_cause(clock, world, image, stage, ki
     stack, old = await world.admin.get("/stacks/shop"), (await world.get(2))["cause"]
     assert (stack["cause"], stack["summary"]["headline"]) == (None, "Deploy 3 is running.")
     assert (old["message"], old["site"], old["alerts"]) == (cause["message"], None, [])
+
+
+async def add_reader(world, name: str, *resources: str) -> Client:
+    role = {"name": name, "permissions": [{"verb": "read", "resource": each} for each in resources]}
+    user = {"username": name, "password": f"{name}-password", "role": name}
+    for path, body in (("/roles", role), ("/users", user)):
+        status, response = await world.admin.send("POST", path, body)
+        assert status == 201, response
+    return Client(world.api, await world.api.login(name))
+
+
+async def test_the_logs_of_the_cause_need_their_permission(clock, world):
+    await world.deploy({"web": service(1, "broken")})
+    reader, allowed = await add_reader(world, "reader", "apps"), await add_reader(world, "allowed", "apps", "logs")
+    for path in ("/stacks/shop", "/stacks/shop/deploys/1"):
+        assert (await allowed.get(path))["cause"]["logs"] == "last words of web\n"
+        response = await reader.get(path)
+        assert (response["cause"]["logs"], "last words" in str(response)) == (None, False)
+
+
+@pytest.mark.parametrize("is_secret", [False, True])
+async def test_a_failed_change_of_a_variable_is_named_as_discarded(clock, world, is_secret):
+    await world.deploy({"web": service(1, **route())})
+    world.also_broken.add("many")
+    change = {"VERSION": {"value": "many"}, "WORKERS": {"value": "a long enough value", "secret": is_secret}}
+    _, response = await world.admin.send("PATCH", "/stacks/shop/settings", {"services": {"web": {"variables": change}}})
+    cause = (await world.wait(response["deploy"]))["cause"]
+    assert cause["outcome"].endswith("The change of VERSION of web, WORKERS of web was discarded.")
+    assert cause["next_step"]["text"] == "correct the variable's value, then set it again"
+    settings = str(await world.admin.get("/stacks/shop/settings"))
+    assert ("WORKERS" in settings, "many" in settings) == (False, False)
 
 
 async def test_a_failed_rollback_keeps_the_first_failure_as_the_cause(clock, world):

@@ -42,7 +42,7 @@ from hivemind.terminal.survival import print_survival
 from hivemind.terminal.terminal_text import escape_controls
 from hivemind.watching.changes import show_changes, wait_for
 from hivemind.watching.events import print_event
-from hivemind.watching.root_cause import print_evidence, print_next_step
+from hivemind.watching.root_cause import describe_summary, has_root_cause, print_evidence, print_next_step
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -70,20 +70,47 @@ _APP_COLUMNS = {
 def _summarise(row: dict[str, Any]) -> dict[str, Any]:
     """Services that were rolled back run, but the stack is not what was asked for."""
     if summary := row.get("summary"):
-        problem = None if summary["tone"] == "good" else summary["message"]
-        return {**git.summarise_source(row), "status": summary["status"], "problem": problem}
+        status, text = describe_summary(summary)
+        return {**git.summarise_source(row), "status": status, "problem": None if summary["tone"] == "good" else text}
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
     problems = (row.get("message"), failed, deploys.describe_deploy(row))
     return {**git.summarise_source(row), "problem": "; ".join(filter(None, problems)) or None}
 
 
-def _list_differences(row: dict[str, Any]) -> Iterator[str]:
+def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
+    """Yield the stack's status with its reason, and the facts that a short headline leaves out."""
+    if not (summary := row.get("summary")):
+        yield deploys.describe_deploy(row) or ""
+        return
+    status, text = describe_summary(summary)
+    details = cause.details if cause is not None and has_root_cause(summary) else ""
+    yield "; ".join(filter(None, (f"{format_status(status)}: {text}", details)))
+    if has_root_cause(summary):
+        yield row["message"]
+
+
+def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
     """Yield the differences from the stack's files and settings that its summary and its drift do not show."""
-    # The summary names the first one.
-    for each in row.get("unapplied", [])[1:]:
-        yield f"unapplied: {each['message']}"
+    # The summary's message names the first one, but its headline does not.
+    is_brief = has_root_cause(row.get("summary") or {})
+    failed = () if cause is None else (cause.service, *cause.blocked, *cause.also_failed)
+    for each in row.get("unapplied", [])[0 if is_brief else 1 :]:
+        # The advice for these would be to deploy the version that has just failed.
+        if not (each["kind"] == "update" and each["service"] in failed):
+            yield f"unapplied: {each['message']}"
     for each in () if row.get("source") else row.get("manual_changes", ()):
         yield f"manual changes of {each['service']}, which the next deploy reverts: {', '.join(each['fields'])}"
+
+
+def _explain_other_failure(session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None) -> None:
+    """Print the reason and the last lines of one container of the first failed service that `cause` does not cover."""
+    from hivemind.watching.diagnosis import explain_containers
+
+    covered = () if cause is None else (cause.service, *cause.also_failed)
+    failed = [each["name"] for each in row["services"] if each["status"] == "failed" and each["name"] not in covered]
+    if failed:
+        for text in session.in_namespace(stack).ask(lambda client: explain_containers(client, failed[0]))[:1]:
+            click.echo(text.lstrip("\n"), err=True)
 
 
 @click.group()
@@ -365,17 +392,17 @@ def info(session: Session, name: str | None) -> None:
     cause = typed(answer["cause"], FailureCause) if session.output == "table" and answer.get("cause") else None
     if session.output == "table" and answer.get("source"):
         git.print_source(answer["source"], explained_run=None if cause is None else cause.run_id)
-    summary = answer.get("summary")
-    text = f"{format_status(summary['status'])}: {summary['message']}" if summary else deploys.describe_deploy(answer)
-    if session.output == "table" and text:
-        print_remark(escape_controls(text))
+    for line in filter(None, _list_status_lines(answer, cause)) if session.output == "table" else ():
+        print_remark(escape_controls(line))
     if cause is not None:
         print_evidence(name, cause)
         print_next_step(name, cause)
         for service in answer["services"]:
-            if service["name"] in cause.blocked and not service["running_replicas"]:
+            if service["name"] in cause.blocked and service["status"] == "deploying":
                 service["status"] = "blocked"
-    for line in _list_differences(answer) if session.output == "table" else ():
+    if session.output == "table":
+        _explain_other_failure(session, name, answer, cause)
+    for line in _list_differences(answer, cause) if session.output == "table" else ():
         print_remark(escape_controls(line))
     for each in (answer.get("data_outside_volumes") or ()) if session.output == "table" else ():
         print_remark(escape_controls(f"warning: {each['message']}"))

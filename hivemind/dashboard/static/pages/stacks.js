@@ -110,6 +110,6 @@ function listWarnings({ cause, summary, unapplied = [], data_outside_volumes: ou
   const lacking = unapplied.filter((/** @type {any} */ one) => !(isExplained && ["commit", "update"].includes(one.kind)));
   // The headline omits why a repository cannot be read, and which of its files is ignored.
   const isAboutSource = summary.status === "unreadable" || (summary.status === "running" && summary.tone === "warning");
-  const reservations = isAboutSource ? summary.message.split(/ is running, but (.*)/s).slice(1, 2) : [];
+  const reservations = isAboutSource ? [summary.reason || summary.message] : [];
   return [...reservations, ...[...lacking, ...(outside ?? [])].map((one) => one.message)];
 }

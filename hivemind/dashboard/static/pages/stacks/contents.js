@@ -23,7 +23,7 @@ function refineStatuses({ services, cause }, deploy) {
     // A replica of a new version runs before it is ready.
     if (status === "running" && deploy?.status === "applying" && deploy.services.some((/** @type {any} */ one) => one.name === name && one.state === "waiting")) return "deploying";
     if (!cause || SETTLED.includes(status)) return status;
-    if (cause.blocked.includes(name)) return "blocked";
+    if (status === "deploying" && cause.blocked.includes(name)) return "blocked";
     return status === "deploying" && deploy?.is_final && [cause.service, ...cause.also_failed].includes(name) ? "failed" : status;
   };
   return new Map(services.map((/** @type {any} */ one) => [one.name, refine(one)]));

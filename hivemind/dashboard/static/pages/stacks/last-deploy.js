@@ -73,6 +73,10 @@ const isUnsuccessful = (stack) => Boolean(stack.last_deploy) && stack.last_deplo
  * @param {{stack: any, deploy: any, children?: any}} props `deploy`: the last one, once it is loaded
  */
 export function LastDeploy({ stack, deploy, children }) {
+  const down = stack.services.filter((/** @type {any} */ one) => one.status === "failed");
+  // A deploy that was rolled back does not explain why a service is down now.
+  const isOvertaken = stack.cause === null && stack.last_deploy?.status === "rolled_back" && stack.summary.entry === String(stack.last_deploy.number);
+  if (isOvertaken && down.length) return html`<${FailedServices} stack=${stack} services=${down}>${children}<//>`;
   const entry = stack.cause?.entry || stack.summary.entry;
   if (entry && entry !== String(stack.last_deploy?.number)) return html`<${LastEntry} stack=${stack} id=${entry}>${children}<//>`;
   if (isUnsuccessful(stack)) return deploy && html`<${RecordedDeploy} stack=${stack} deploy=${deploy}>${children}<//>`;
@@ -97,6 +101,15 @@ const Outcomes = ({ stack, steps: [first, ...others] }) =>
   first &&
   html`<ul class="outcome"><${Outcome} key=${first.service.name} step=${first} /></ul>
     ${others.length > 0 && html`<p><${ServiceNames} label="Not ready either" names=${others.map((step) => step.service.name)} stack=${stack} /></p>`}`;
+
+/** @param {{stack: any, services: any[], children?: any}} props */
+function FailedServices({ stack, services, children }) {
+  const [headline, tone] = RESULTS.failing;
+  return html`<${Panel} title=${html`<span role="status"><${Status} of=${headline} tone=${tone} /></span>`} kind="rollout failed">
+    <${Outcomes} stack=${stack} steps=${services.map((service) => ({ service, state: "failing" }))} />
+    ${children}
+  <//>`;
+}
 
 /** @param {{stack: any, deploy: any, children?: any}} props */
 function RecordedDeploy({ stack, deploy, children }) {

@@ -196,6 +196,8 @@ type StackSummary struct {
 	Entry string `json:"entry"`
 	// Headline: a short sentence for a header, without the reason of a failure and without commands.
 	Headline string `json:"headline"`
+	// Reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
+	Reason string `json:"reason"`
 }
 
 // StackDetail is a stack with its apps, by name.
@@ -295,7 +297,7 @@ type StackFailureCause struct {
 	// AlsoFailed: the services with a failure of their own.
 	AlsoFailed []string `json:"also_failed"`
 	// Site: whether the domains and published ports are served now; none if the stack has none. It is null if a later
-	// deploy has followed.
+	// deploy has followed, or if a service is down after the rollback.
 	Site string `json:"site"`
 	// Outcome: the effect on the stack and its site, in words.
 	Outcome  string        `json:"outcome"`
