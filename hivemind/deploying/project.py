@@ -13,6 +13,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.adoption import add_folders, omit_adopted_folders, report_plan
 from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.connection import Connection
+from hivemind.deploying.errors import DeployError
 from hivemind.deploying.events import DeployWarning, Notice, Report, ignore
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.project_files import fetch_volumes
@@ -58,7 +59,11 @@ def deploy_project(
         pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
             check(add_images(project, pending), ignore)
-            build_all(own, pending, report)
+            try:
+                build_all(own, pending, report)
+            except DeployError as error:
+                error.args = (f"{error}\nNothing was deployed.\nNext: fix the build, then deploy again",)
+                raise
     project = add_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
     # Edits of folders cannot be rolled back. The check also says which services will wait for paths of the nodes.

@@ -90,7 +90,9 @@ def _print_alerts(alerts: list[dict[str, Any]]) -> None:
     for group in groups[:_MOST_ALERTS]:
         alert = group[0]
         # Earlier versions have no titles.
-        words = [describe_alert_group(group)] if group[1:] else [alert.get("title"), describe_alert(alert)]
+        title, text = alert.get("title") or "", describe_alert(alert)
+        is_repeated = text.lower().startswith(title.lower())
+        words = [describe_alert_group(group)] if group[1:] else [text] if is_repeated else [title, text]
         print_remark(escape_controls(": ".join(filter(None, (alert["severity"], *words)))))
     if more := sum(map(len, groups[_MOST_ALERTS:])):
         print_remark(f"and {more} more: `hivemind alert ls`")
