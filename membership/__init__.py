@@ -16,10 +16,11 @@ not refute in time, it is *dead*. `member.py` has the states, and the order in w
 `store.py` keeps a member's own incarnation over restarts.
 
 **Dissemination** (`dissemination.py`, `packing.py`). Updates are piggybacked on pings and acks, each O(log n) times,
-and also sent in gossip rounds (`gossip.py`). Vitals (`vitals.py`), such as a node's load, have a queue of their own and
-only get the space that updates leave. Gossip reaches all members only with high probability. Therefore members also
-exchange their whole state: with a random member at intervals, when they join, and with dead members, which heals
-partitions (`anti_entropy.py`). The application can send events to all members by the same means (`events.py`).
+and also sent in gossip rounds (`gossip.py`). Vitals (`vitals.py`), which are small application metrics such as a node's
+load, have a queue of their own and only get the space that updates leave. Gossip reaches all members only with high
+probability. Therefore members also exchange their whole state: with a random member at intervals, when they join, and
+with dead members, which heals partitions (`anti_entropy.py`). The application can send events to all members by the
+same means (`events.py`).
 
 **Distances** (`coordinates.py`). Acks carry network coordinates (Vivaldi), which estimate the round-trip time between
 any two members.
@@ -30,9 +31,9 @@ this member's timeouts accordingly. A suspicion begins with a long timeout, whic
 (`suspicion.py`). The next packet to a suspect tells it of the suspicion (the buddy system, `packing.py`).
 
 **Differences from memberlist**, whose defaults are the same: updates are sent immediately, in short bursts
-(`gossip.py`). Helpers are asked before half the period is over, and a period ends early if all of them respond with
-nacks (`probe.py`). A member that missed a refutation gets it from the member that it suspects (`swim.py`). A joining
-member exchanges state twice (`anti_entropy.py`).
+(`gossip.py`). Indirect probes start before half the period is over, and a period ends early if all helpers (the members
+asked to probe) respond with nacks (`probe.py`). A member that missed a refutation gets it from the member that it
+suspects (`swim.py`). A joining member exchanges state twice (`anti_entropy.py`).
 
 **Structure.** `swim.py` is a pure core with one entry point: `Swim.handle(input, now_s)` takes an input of `inputs.py`
 (a packet, a timer of `timers.py`, or a call) and returns effects of `effects.py`. It imports no trio, socket, time or
@@ -40,9 +41,9 @@ random; `randomness.py` is the Protocol of the generator that it is given. `driv
 with `timer_queue.py`, `joining.py` and `changes.py`. `messages.py` defines the messages, `codec.py` their encoding,
 with limits for every field. `keyring.py` encrypts packets, and `key_distribution.py` changes the keys of the whole
 cluster. `transport.py` has UDP and the Protocols of the network; `memory.py` and `faults.py` are a simulated network
-that loses, delays, duplicates and cuts. `config.py` explains each setting and has the presets `lan`, `wan` and
-`local`. `counters.py` and `health.py` are the metrics, and `errors.py` is the error tree. `former_names.py` keeps
-the names of parameters that released versions had.
+with packet loss, delay, duplication and partitions. `config.py` explains each setting and has the presets `lan`, `wan`
+and `local`. `counters.py` and `health.py` are the metrics, and `errors.py` is the exception hierarchy.
+`former_names.py` keeps renamed parameters working under their old names.
 """
 
 from membership.changes import Subscription

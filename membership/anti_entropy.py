@@ -1,8 +1,11 @@
-"""Push-pull: two members exchange their whole state, which repairs what gossip has missed.
+"""Anti-entropy by push-pull: two members exchange their full state to repair what gossip missed.
 
-A member does this when it joins, and at intervals with a random live member. It also tries dead members at intervals,
-which heals a partition that lasted longer than gossip to them, and at once if the application has had contact with one.
-If the other side reports a member as dead that is alive here, that member only becomes suspect, so that it can refute.
+A member runs a push-pull when it joins, and periodically with a random live member. It also periodically tries dead
+members, which heals partitions that outlast the time for which dead members still receive gossip. A dead member is
+tried immediately if the application has had contact with it.
+
+If the peer reports a member as dead that is alive in the local table, the member only becomes suspect, so that it can
+still refute the claim.
 """
 
 from __future__ import annotations
@@ -34,27 +37,35 @@ from membership.vitals import VitalsBoard
 
 PUSH_PULL_EXCHANGE = "push-pull"
 SCALE_FROM_MEMBERS = 32
-"""In clusters up to this size, the interval is the configured one (memberlist's `pushPullScaleThreshold`)."""
+"""The largest cluster that uses the configured interval unscaled (memberlist's `pushPullScaleThreshold`)."""
 
 SETTLE_GOSSIP_INTERVALS = 2
-"""A joined member exchanges state once more, after this many to twice as many gossip intervals. By then it can learn of
-the members that joined at the same time."""
+"""Delay before a new member's second push-pull, in gossip intervals, plus jitter of up to the same length.
+
+The second push-pull discovers members that joined at the same time.
+"""
 
 CONTACT_RETRIES = 3
-"""How often an exchange with a contacted dead member is repeated. Just after a partition, both sides may still wait for
-connections that they dialled during it, and these take seconds to fail."""
+"""Number of retries of a failed push-pull with a dead member that the application has had contact with.
+
+Just after a partition, both sides may still be waiting for connections that they dialled during the partition, and
+those take seconds to fail.
+"""
 
 
 def scaled_interval_s(interval_s: float, live_members: int) -> float:
-    """The interval between push-pulls. It grows by `interval_s` with each doubling of the cluster, because each
-    push-pull costs O(n)."""
+    """Return the push-pull interval for a cluster of the given size.
+
+    Above `SCALE_FROM_MEMBERS`, the interval grows by `interval_s` each time the cluster doubles, because a push-pull
+    costs O(n).
+    """
     if live_members <= SCALE_FROM_MEMBERS:
         return interval_s
     return interval_s * (1 + math.ceil(math.log2(live_members / SCALE_FROM_MEMBERS)))
 
 
 class AntiEntropy:
-    """Both sides of push-pull, which is also how a member joins."""
+    """Starts and serves push-pull exchanges, including the exchange by which a member joins."""
 
     def __init__(
         self,
@@ -79,7 +90,7 @@ class AntiEntropy:
         self._retries: dict[str, int] = {}
 
     def join(self, peers: Sequence[str], now_s: float) -> None:
-        """Exchange state with each peer. A JoinOutcome follows for each."""
+        """Start a push-pull with each peer. Each produces a `JoinOutcome` effect."""
         for peer in peers:
             if peer == self._own_name:
                 self._effects.append(JoinOutcome(peer, "this is the member's own name"))
@@ -99,15 +110,20 @@ class AntiEntropy:
             self._ask(SyncExchange(others[self._rng.randrange(len(others))]), now_s)
 
     def reconnect_tick(self, now_s: float) -> None:
-        """Perhaps exchange state with a dead member. In each interval, about one live member tries each dead one."""
+        """Occasionally start a push-pull with a random dead member, and schedule the next tick.
+
+        The probability is chosen so that about one live member tries each dead member per interval.
+        """
         self._effects.append(StartTimer(ReconnectTick(), self._config.reconnect_interval_s))
         dead = [m.name for m in self._table.members.values() if m.state is MemberState.DEAD]
         if dead and self._rng.random() * self._table.live_count() < len(dead):
             self._ask(SyncExchange(dead[self._rng.randrange(len(dead))]), now_s)
 
     def contact(self, name: str, now_s: float) -> None:
-        """Exchange state with a member that seems dead but has contacted the application, at most once in a protocol
-        period."""
+        """Start a push-pull with a dead member that the application has had contact with.
+
+        This happens at most once per member and protocol period.
+        """
         member = self._table.get(name)
         if member is None or member.state is not MemberState.DEAD or name == self._own_name:
             return
@@ -116,18 +132,18 @@ class AntiEntropy:
             self._ask(SyncExchange(name), now_s)
 
     def contact_again(self, name: str, now_s: float) -> None:
-        """Repeat a failed exchange with a contacted member that still seems dead."""
+        """Retry the push-pull started by `contact`, if the member is still considered dead."""
         member = self._table.get(name)
         if member is not None and member.state is MemberState.DEAD:
             self._ask(SyncExchange(name), now_s)
 
     def forget(self, name: str) -> None:
-        """Drop a reaped member."""
+        """Drop the retry state of a reaped member."""
         self._met_s.pop(name, None)
         self._retries.pop(name, None)
 
     def received(self, number: int, peer: str, body: PushPull, now_s: float) -> None:
-        """Merge the state that another member sent, and answer with this member's."""
+        """Handle a push-pull request: merge the peer's state and respond with the local state."""
         reason = self._objection(peer, body)
         if reason is not None:
             self._effects.append(AnswerExchange(number, Refusal(reason)))
@@ -136,10 +152,10 @@ class AntiEntropy:
         self._effects.append(AnswerExchange(number, self._state(now_s, *self._tombstones(body))))
 
     asked = received
-    """The name in version 0.2.0."""
+    """Backward-compatible alias from version 0.2.0."""
 
     def answered(self, token: JoinExchange | SyncExchange, body: ExchangeBody, now_s: float) -> None:
-        """Merge the state in the answer to this member's request."""
+        """Handle a push-pull response: validate the peer's state and merge it."""
         error: str | None
         if isinstance(body, Refusal):
             error = body.reason
@@ -159,7 +175,7 @@ class AntiEntropy:
             self._effects.append(JoinOutcome(token.peer, error))
 
     def failed(self, token: JoinExchange | SyncExchange, reason: str) -> None:
-        """Report a failed join to its caller, or schedule another exchange with a contacted member."""
+        """Handle a failed push-pull: report a failed join, or schedule a retry for a contacted dead member."""
         if isinstance(token, JoinExchange):
             self._effects.append(JoinOutcome(token.peer, reason))
         elif self._retries.get(token.peer):
@@ -182,9 +198,10 @@ class AntiEntropy:
         )
 
     def _tombstones(self, body: PushPull) -> list[MemberRecord]:
-        """A death of the requesting member itself, if its incarnation is not above its floor here.
+        """Return a dead record for the sender if it was reaped here and its incarnation is not above its floor.
 
-        It has lost its stored incarnation. The reported death makes it refute with a high enough one.
+        The floor is the last incarnation seen before reaping. Such a sender has lost its stored incarnation. Reporting
+        it as dead makes it refute with an incarnation that is high enough.
         """
         return [
             msgspec.structs.replace(record, incarnation=floor, state=MemberState.DEAD)
@@ -195,7 +212,7 @@ class AntiEntropy:
         ]
 
     def _objection(self, peer: str, body: PushPull) -> str | None:
-        """The reason to reject this state, or None."""
+        """Return the reason to reject the peer's state, or None if it is acceptable."""
         try:
             check_overlap(body.lowest_version, body.highest_version)
         except VersionMismatch as error:
@@ -212,7 +229,7 @@ class AntiEntropy:
         return None
 
     def _conflict(self, record: MemberRecord, known: Member) -> str:
-        """Report that two live members use one name. Returns the text of the refusal."""
+        """Report that two live members use the same name, and return the rejection message."""
         self._view.report_conflict(record.name, record.endpoint)
         host, port = record.endpoint if record.name == self._own_name else known.endpoint
         return f"the name {record.name} belongs to the live member at {host}:{port}"

@@ -1,7 +1,7 @@
-"""Passes changes to subscribers, which may be slow.
+"""Delivers membership changes to subscribers without letting a slow subscriber block the protocol.
 
-A slow subscriber neither delays the protocol nor grows a queue without limit: of the changes of one kind to one member,
-only the newest waits. User events are not merged like that; only the last thousand of them wait.
+Queues are bounded by coalescing: only the newest change of each kind is kept per member. User events are not coalesced;
+instead only the latest 1,000 are kept.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 class Subscription:
-    """The changes that wait for one subscriber. Use `async for change in subscription`."""
+    """One subscriber's queue of pending changes. Use `async for change in subscription`."""
 
     def __init__(self) -> None:
         self._pending: dict[tuple[str, str], Change] = {}
@@ -44,7 +44,7 @@ class Subscription:
         self._events_waiting = 0
 
     async def receive(self) -> Change:
-        """Wait for the next change, the oldest one first."""
+        """Return the oldest pending change, waiting if there is none."""
         await trio.lowlevel.checkpoint()
         while not self._pending:
             self._arrived = trio.Event()
@@ -60,7 +60,7 @@ class Subscription:
         return await self.receive()
 
     def put(self, change: Change) -> None:
-        """Queue a change, in place of a waiting one about the same subject."""
+        """Queue a change, replacing any pending change of the same kind about the same member."""
         subject = _subject(change)
         waiting = self._pending.pop(subject, None)
         if isinstance(waiting, MemberChanged) and isinstance(change, MemberChanged):
@@ -81,7 +81,7 @@ class Subscription:
 
 
 class Subscribers:
-    """All subscriptions of one member."""
+    """The active subscriptions to this member's changes."""
 
     def __init__(self) -> None:
         self._subscriptions: set[Subscription] = set()
@@ -89,7 +89,10 @@ class Subscribers:
 
     @asynccontextmanager
     async def subscribe(self, *, vitals: bool = True) -> AsyncIterator[Subscription]:
-        """A subscription that ends with the context. Without `vitals`, it gets no VitalsChanged."""
+        """Open a subscription for the duration of the context.
+
+        If `vitals` is false, `VitalsChanged` (updates of members' metrics) is not delivered.
+        """
         subscription = Subscription()
         self._subscriptions.add(subscription)
         if vitals:

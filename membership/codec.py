@@ -1,9 +1,10 @@
-"""Encodes messages as msgpack with limits for every field, and encrypts packets with the keyring.
+"""Wire format of the membership protocol: msgpack with field limits, and packet encryption.
 
-A datagram is one format byte and the encrypted packet. The format byte allows another format later. Invalid input
-raises a CodecError.
+A datagram is one format byte followed by the packet, encrypted with the keyring. The format byte leaves room for future
+formats. Invalid input raises `CodecError`.
 
-The bodies of exchanges are not encrypted here, because their stream is already encrypted and authenticated.
+Exchanges (request and response over a stream) are not encrypted here, because the stream is already encrypted and
+authenticated.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ FORMAT = b"\x01"
 DATAGRAM_OVERHEAD_BYTES = len(FORMAT) + SEAL_BYTES
 MAX_EXCHANGE_BYTES = 16 * 1024 * 1024
 MIN_PACKET_BYTES = 1024
-"""Enough for a ping and an Alive with the longest name and meta."""
+"""Minimum packet size: fits a ping plus an `Alive` message with the longest name and metadata."""
 
 _encoder = msgspec.msgpack.Encoder()
 _packet_decoder = msgspec.msgpack.Decoder(Packet)
@@ -32,7 +33,7 @@ _exchange_decoder = msgspec.msgpack.Decoder(ExchangeBody)
 
 
 class _Envelope(msgspec.Struct, frozen=True, array_like=True):
-    """A Packet with encoded messages."""
+    """A `Packet` whose messages are already encoded."""
 
     lowest_version: int
     highest_version: int
@@ -41,7 +42,7 @@ class _Envelope(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Versions(msgspec.Struct, frozen=True, array_like=True):
-    """The start of a Packet, which every version can read."""
+    """The leading fields of a `Packet`, which every protocol version can decode."""
 
     lowest_version: Version
     highest_version: Version
@@ -56,12 +57,12 @@ def encode_message(message: Message) -> bytes:
 
 
 def packet_overhead_bytes(sender: str) -> int:
-    """The size of an unencrypted packet without its messages."""
+    """Return the size of an unencrypted packet, excluding its messages."""
     return len(_encoder.encode(_Envelope(LOWEST_VERSION, HIGHEST_VERSION, sender, []))) + 2
 
 
 def encode_packet(sender: str, messages: Sequence[bytes]) -> bytes:
-    """An unencrypted packet of encoded messages."""
+    """Build an unencrypted packet from encoded messages."""
     raw = [msgspec.Raw(message) for message in messages]
     return _encoder.encode(_Envelope(LOWEST_VERSION, HIGHEST_VERSION, sender, raw))
 
@@ -78,7 +79,7 @@ def decode_packet(plain: bytes) -> Packet:
 
 
 def _check_versions(plain: bytes) -> None:
-    """Raises VersionMismatch if a packet that cannot be decoded is of an unsupported version."""
+    """Raise `VersionMismatch` if an undecodable packet uses an unsupported protocol version."""
     try:
         versions = _versions_decoder.decode(plain)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -87,7 +88,7 @@ def _check_versions(plain: bytes) -> None:
 
 
 def check_overlap(lowest: int, highest: int) -> None:
-    """Raises VersionMismatch if this code supports no version in the range."""
+    """Raise `VersionMismatch` if no protocol version in the range is supported."""
     if lowest > HIGHEST_VERSION or highest < LOWEST_VERSION:
         raise VersionMismatch(
             f"the sender speaks protocol versions {lowest} to {highest}, we speak {LOWEST_VERSION} to {HIGHEST_VERSION}"
@@ -107,7 +108,7 @@ def open_packet(keyring: Keyring, datagram: bytes) -> Packet:
 
 
 def encode_exchange(body: ExchangeBody) -> bytes:
-    """The payload of an exchange's request or answer."""
+    """Encode the request or response of a stream exchange."""
     return _encoder.encode(body)
 
 

@@ -1,4 +1,4 @@
-"""The protocol's settings, the reasons for their defaults, and three presets.
+"""SWIM protocol settings, the reasons for their defaults, and the `lan`, `wan` and `local` presets.
 
 The defaults are those of memberlist (`config.go`, `DefaultLANConfig`, `DefaultWANConfig`), so that measurements can be
 compared. Reconnecting and reaping, which memberlist leaves to Serf, follow Serf's defaults.
@@ -13,87 +13,112 @@ from membership.errors import ConfigError
 
 
 class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings. The defaults are the `lan` preset."""
+    """SWIM protocol settings. The defaults are the `lan` preset."""
 
     probe_interval_s: float = 1.0
-    """The protocol period (SWIM §3.1), in which each member probes one other. A failure is first detected after
-    e/(e-1) = 1.6 periods on average, in clusters of any size. So this sets both detection time and load."""
+    """The protocol period (SWIM §3.1), in which each member probes one other member.
+
+    A failure is first detected after e/(e-1) = 1.6 periods on average, at any cluster size. So this setting determines
+    both detection time and load.
+    """
 
     probe_timeout_s: float = 0.5
-    """How long to wait for a direct ack before asking helpers. About the p99 round trip, and short enough to leave the
-    rest of the period for indirect probes."""
+    """How long to wait for a direct ack before asking other members (helpers) to probe indirectly.
+
+    Should be about the p99 round-trip time, and short enough to leave the rest of the period for indirect probes.
+    """
 
     early_probe_share: float = 0.2
-    """Ask helpers as soon as the direct ack is late compared with usual round trips, but not before this share of
-    `probe_timeout_s`. If all helpers have sent nacks by `probe_timeout_s`, the target becomes suspect then. This costs
-    nothing if acks take milliseconds, and detects failures half a period earlier. 1 turns both off: helpers are asked
-    after `probe_timeout_s`, and the verdict comes at the end of the period, as in the papers."""
+    """The earliest start of indirect probes, as a fraction of `probe_timeout_s`.
+
+    From then on, helpers are asked as soon as the direct ack is late compared with the usual round-trip time. If all
+    helpers have sent nacks by `probe_timeout_s`, the target becomes suspect at that time. This costs nothing if acks
+    take milliseconds, and detects failures half a period earlier. 1 disables both optimisations: helpers are asked
+    after `probe_timeout_s`, and the probe fails at the end of the period, as in the papers.
+    """
 
     indirect_probes: int = 3
-    """k of SWIM §3.1: the number of helpers. At 1 % packet loss, three make a false suspicion rare."""
+    """Number of helpers per indirect probe (k in SWIM §3.1). At 1 % loss, three make false suspicion rare."""
 
     fallback_probe: bool = True
-    """Also probe over a stream after a direct timeout, so that a network that only loses UDP, for example because of a
-    firewall, causes no suspicion."""
+    """Whether to also probe over a stream after a direct probe times out.
+
+    This prevents suspicion when the network loses only UDP, for example because of a firewall.
+    """
 
     nack_fraction: float = 0.8
-    """A helper sends a nack after this share of its probe timeout (Lifeguard §IV-A), so that the nack arrives before
-    the requester's period ends."""
+    """The fraction of its probe timeout after which a helper sends a nack (Lifeguard §IV-A).
+
+    The nack must arrive before the requester's period ends.
+    """
 
     suspicion_mult: float = 4
-    """The shortest suspicion lasts mult · max(1, log10 n) · probe interval. This is enough for the suspicion to reach
-    the suspect and for its refutation to return (alpha in Lifeguard §V)."""
+    """Multiplier for the minimum suspicion timeout: mult · max(1, log10 n) · probe interval.
+
+    That is enough for the suspicion to reach the suspect and for its refutation to return (alpha in Lifeguard §V).
+    """
 
     suspicion_max_mult: float = 6
-    """The longest suspicion, with a single accuser, as a multiple of the shortest one (beta in Lifeguard §V). 1 turns
-    the dynamic timeout off."""
+    """The maximum suspicion timeout, as a multiple of the minimum (beta in Lifeguard §V).
+
+    The maximum applies while there is only one accuser. 1 disables the dynamic timeout.
+    """
 
     suspicion_confirmations: int | None = None
-    """How many accusers besides the first shorten a suspicion to its minimum. None is memberlist's suspicion_mult - 2.
-    With a number, the minimum can be lowered without more trust in a single accuser."""
+    """How many accusers besides the first reduce the suspicion timeout to its minimum.
+
+    None means `suspicion_mult` - 2, as in memberlist. An explicit number lets you lower the minimum without trusting a
+    single accuser more.
+    """
 
     buddy: bool = True
-    """Tell a suspect in the next packet to it that it is suspected (Lifeguard §IV-C)."""
+    """Whether the next packet to a suspect notifies it of the suspicion (Lifeguard §IV-C)."""
 
     awareness_max: int = 8
     """The maximum of the local health multiplier (Lifeguard §IV-A). 1 turns it off."""
 
     gossip_interval_s: float = 0.2
-    """The interval of gossip rounds, which spread news in a fraction of a protocol period."""
+    """The interval between gossip rounds, which spread updates in a fraction of a protocol period."""
 
     gossip_burst: int = 4
-    """How many rounds of gossip may follow each other after only an eighth of the interval, while news are left. Each
-    quiet interval allows one more. Many simultaneous joins spread faster by this, with the same number of
-    transmissions."""
+    """Number of gossip rounds that may run at an eighth of the interval while updates are queued.
+
+    This is a token bucket that gains one round per interval. Bursts spread many simultaneous joins faster, with the
+    same number of transmissions.
+    """
 
     gossip_nodes: int = 3
     """How many random members each round of gossip sends to."""
 
     gossip_to_dead_s: float = 30.0
-    """How long dead members still get gossip, so that a live one learns of its supposed death and refutes it."""
+    """How long dead members still receive gossip, so that one wrongly declared dead can refute it."""
 
     retransmit_mult: int = 4
-    """Each piece of news is sent mult · ceil(log10(n+1)) times (SWIM §4.1: lambda · log n)."""
+    """Each update is sent mult · ceil(log10(n+1)) times (SWIM §4.1: lambda · log n)."""
 
     push_pull_interval_s: float = 30.0
-    """The interval of full state exchanges with a random member, which repair what gossip has missed. It grows with
-    log2(n/32)."""
+    """The interval between push-pulls (full state exchanges) with a random member.
+
+    They repair what gossip missed. The interval grows with log2(n/32).
+    """
 
     reconnect_interval_s: float = 30.0
-    """How often the cluster tries to exchange state with each dead member, which heals partitions longer than
-    `gossip_to_dead_s`."""
+    """The interval at which the cluster attempts a push-pull with each dead member.
+
+    This heals partitions that last longer than `gossip_to_dead_s`.
+    """
 
     exchange_timeout_s: float = 10.0
     """The timeout of one push-pull."""
 
     reap_after_s: float = 24 * 3600.0
-    """Dead and left members are forgotten after this time, except for their incarnation floor (Serf: 24 h)."""
+    """How long members that died or left are kept (Serf: 24 h). Then only their last incarnation is kept."""
 
     packet_bytes: int = 1400
     """The largest encrypted datagram: below the MTU of Ethernet, with room for tunnels."""
 
     def validate(self) -> None:
-        """Raises ConfigError that names all settings that are invalid or contradict each other."""
+        """Raise `ConfigError`, listing all settings that are invalid or contradict each other."""
         problems = [
             f"{field} must be above 0, not {value}"
             for field, value in (
@@ -144,7 +169,7 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def lan() -> SwimConfig:
-    """One data centre: memberlist's `DefaultLANConfig`.
+    """Return the preset for a single data centre, equal to memberlist's `DefaultLANConfig`.
 
     `suspicion_mult` 1.5 with `suspicion_max_mult` 16 and two confirmations would halve the time until all members know
     of a death (p50 of 4.1 s instead of 9.1 s, with 100 members and 1 % loss), for 1.4 % more bytes and without a false
@@ -155,7 +180,7 @@ def lan() -> SwimConfig:
 
 
 def wan() -> SwimConfig:
-    """Between sites, with round trips up to seconds: memberlist's `DefaultWANConfig`."""
+    """Return the preset for multiple sites with round trips up to seconds (memberlist's `DefaultWANConfig`)."""
     return SwimConfig(
         probe_interval_s=5.0,
         probe_timeout_s=3.0,
@@ -169,8 +194,10 @@ def wan() -> SwimConfig:
 
 
 def local() -> SwimConfig:
-    """One machine or one quiet switch, and tests: detects failures in a third of `lan`'s time, with four times its
-    load."""
+    """Return the preset for one machine, one quiet switch, or tests.
+
+    It detects failures in a third of the time of `lan`, at four times the load.
+    """
     return SwimConfig(
         probe_interval_s=0.4,
         probe_timeout_s=0.2,

@@ -1,4 +1,4 @@
-"""Network coordinates, which estimate the round trip between any two members, although few pairs measure theirs.
+"""Network coordinates, which estimate the round-trip time between any two members from few measurements.
 
 This is Vivaldi (Dabek, Cox, Kaashoek, Morris, SIGCOMM 2004) as in Serf's `coordinate`. Members are points in a
 Euclidean space, with springs between them whose rest length is the measured round trip. With every ack a member moves
@@ -20,14 +20,14 @@ from membership.randomness import Randomness
 DIMENSIONS = 8
 HEIGHT_MIN_S = 10e-6
 ERROR_MAX = 1.5
-"""The error of a member whose position is unknown."""
+"""Maximum error estimate, used while a member's position is unknown."""
 ERROR_GAIN = 0.25
 MOVE_GAIN = 0.25
 ADJUSTMENT_SAMPLES = 20
 MEDIAN_SAMPLES = 3
-"""The median of this many round trips to a member counts, so that one late ack has no effect."""
+"""Window size of the median filter on round-trip times, so that one late ack has no effect."""
 GRAVITY_RHO = 150.0
-"""The pull to the origin, in seconds: weak within any real network."""
+"""Scale of the gravity towards the origin, in seconds. The pull is weak within any real network."""
 LONGEST_RTT_S = 10.0
 ZERO_DISTANCE_S = 1e-6
 """The tuning constants are those of Serf's `coordinate/config.go`."""
@@ -45,17 +45,17 @@ class Coordinate(msgspec.Struct, frozen=True):
     height_s: float = HEIGHT_MIN_S
 
     def distance_s(self, other: Coordinate) -> float:
-        """The estimated round trip between the two."""
+        """Return the estimated round-trip time to `other`."""
         raw_s = self.raw_distance_s(other)
         adjusted_s = raw_s + self.adjustment_s + other.adjustment_s
         return adjusted_s if adjusted_s > 0 else raw_s
 
     def raw_distance_s(self, other: Coordinate) -> float:
-        """The distance without the adjustments."""
+        """Return the distance to `other`, without the adjustment terms."""
         return math.dist(self.vector, other.vector) + self.height_s + other.height_s
 
     def packed(self) -> bytes:
-        """The coordinate in 44 bytes. Single precision is enough, because acks are only accurate to microseconds."""
+        """Encode the coordinate in 44 bytes. Single precision suffices: acks are only accurate to microseconds."""
         return _PACKED.pack(*self.vector, self.error, self.adjustment_s, self.height_s)
 
     @staticmethod
@@ -90,20 +90,20 @@ class Coordinates:
         return self._own_packed
 
     def get(self, name: str) -> Coordinate | None:
-        """The coordinate of a member, if it is known."""
+        """Return a member's coordinate, or None if it is unknown."""
         return self.own if name == self._own_name else self._others.get(name)
 
     def known(self) -> dict[str, Coordinate]:
-        """All known coordinates, including this member's."""
+        """Return all known coordinates, including this member's."""
         return {**self._others, self._own_name: self.own}
 
     def distance_s(self, one: str, other: str) -> float | None:
-        """The estimated round trip between two members, or None if either's coordinate is unknown."""
+        """Return the estimated round-trip time between two members, or None if either coordinate is unknown."""
         here, there = self.get(one), self.get(other)
         return None if here is None or there is None else here.distance_s(there)
 
     def measured(self, name: str, packed: bytes, rtt_s: float) -> None:
-        """Update this member's coordinate by an ack from `name`. Ignores implausible round trips and coordinates."""
+        """Update this member's coordinate from an ack sent by `name`. Implausible samples are ignored."""
         there = Coordinate.unpacked(packed)
         if there is None or not 0 <= rtt_s <= LONGEST_RTT_S:
             return
@@ -122,12 +122,12 @@ class Coordinates:
         self._own_packed = packed
 
     def forget(self, name: str) -> None:
-        """Drop a member that is gone."""
+        """Drop the coordinate and samples of a departed member."""
         self._others.pop(name, None)
         self._round_trips.pop(name, None)
 
     def _approach(self, there: Coordinate, rtt_s: float) -> None:
-        """The step of Vivaldi (figure 3 of the paper)."""
+        """Apply one Vivaldi update step (figure 3 of the paper)."""
         distance_s = self.own.raw_distance_s(there)
         wrongness = abs(distance_s - rtt_s) / rtt_s
         weight = self.own.error / max(self.own.error + there.error, ZERO_DISTANCE_S)

@@ -1,4 +1,4 @@
-"""The core's counters. `health.py` makes frozen snapshots of them."""
+"""Mutable metrics counters of the SWIM state machine. `health.py` takes immutable snapshots of them."""
 
 from __future__ import annotations
 

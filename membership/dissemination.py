@@ -1,7 +1,7 @@
-"""Piggyback dissemination (SWIM §4.1): news travel on packets that are sent anyway.
+"""Piggyback dissemination (SWIM §4.1): membership updates travel on packets that are sent anyway.
 
-Each member sends each piece of news O(log n) times, which reaches all members with high probability. The news that was
-sent least often goes first, and among equals the newest. News about a member replace older news about the same member.
+Each member sends each update O(log n) times, which reaches all members with high probability. The update that was sent
+least often goes first; ties go to the newest. An update about a member replaces older updates about the same member.
 """
 
 from __future__ import annotations
@@ -9,22 +9,22 @@ from __future__ import annotations
 import math
 
 SMALLEST_MESSAGE_BYTES = 5
-"""The length of the shortest message. With less room than this, a packet is full."""
+"""Size of the shortest message. A packet with less free space than this is full."""
 
 
 def transmit_limit(retransmit_mult: int, live_members: int) -> int:
-    """mult · ceil(log10(n + 1)), and at least mult."""
+    """Return how many times each update is sent: mult · ceil(log10(n + 1)), and at least mult."""
     return retransmit_mult * max(1, math.ceil(math.log10(live_members + 1)))
 
 
 class BroadcastQueue:
-    """Encoded messages that wait for room in a packet. There is one for each subject, such as a member."""
+    """Queue of encoded messages waiting to be piggybacked, at most one per subject (such as a member)."""
 
     def __init__(self) -> None:
         self._by_transmits: list[dict[str, bytes]] = [{}]
         self._transmits: dict[str, int] = {}
         self.puts = 0
-        """How often a message was queued, by which `Gossip` notices new ones."""
+        """Total number of messages ever queued. `Gossip` uses it to detect new messages."""
 
     def __len__(self) -> int:
         return len(self._transmits)
@@ -33,7 +33,7 @@ class BroadcastQueue:
         return subject in self._transmits
 
     def put(self, subject: str, message: bytes) -> None:
-        """Queue a message, in place of an older one about the same subject."""
+        """Queue a message, replacing any older message about the same subject."""
         self.drop(subject)
         self._by_transmits[0][subject] = message
         self._transmits[subject] = 0
@@ -46,10 +46,11 @@ class BroadcastQueue:
             del self._by_transmits[transmits][subject]
 
     def take(self, *, room_bytes: int, limit: int, most: int, counted: bool = True) -> list[bytes]:
-        """Up to `most` messages that fit into the room, the least sent first. Each counts as sent once if `counted`.
+        """Return up to `most` messages that fit in `room_bytes`, least transmitted first.
 
-        Messages to a member that probably does not receive them should not be counted: a small cluster sends news only
-        a few times, and with some of these lost, a member could miss the news.
+        If `counted` is true, each message uses up one of its `limit` transmissions. Pass false when the recipient is
+        probably unreachable: a small cluster sends each update only a few times, so wasted transmissions could make a
+        member miss it.
         """
         if not self._transmits:
             return []

@@ -1,7 +1,8 @@
-"""The driver, which runs the core on trio, with a clock, a random generator and the network.
+"""Runs the I/O-free SWIM state machine (`Swim`) on trio, supplying time, randomness and the network.
 
-Each datagram, timer and call of the application becomes an input of `Swim.handle`. The effects are performed at once,
-without blocking: datagrams go through a bounded queue, and exchanges run as tasks in the driver's nursery.
+Each datagram, timer and application call becomes an input to `Swim.handle`. The returned effects are performed
+immediately and without blocking: datagrams go through a bounded queue, and exchanges (request and response over a
+stream) run as tasks in the driver's nursery.
 """
 
 from __future__ import annotations
@@ -68,22 +69,22 @@ from membership.timers import Timer
 from membership.transport import PacketTransport, StreamExchange
 
 EXCHANGE_KINDS = (PUSH_PULL_EXCHANGE, PING_EXCHANGE, KEYS_EXCHANGE)
-"""The kinds of exchanges that `Membership.serve_exchange` answers."""
+"""The exchange kinds that `Membership.serve_exchange` handles."""
 
 SEND_QUEUE_PACKETS = 1024
-"""How many packets may wait for the socket. More are dropped, which the protocol tolerates."""
+"""Capacity of the send queue. Excess packets are dropped, which the protocol tolerates."""
 
 SENT_AT_ONCE = 16
-"""How many packets are sent in one turn of the event loop."""
+"""Maximum number of packets sent per event loop iteration."""
 
 MOST_CAUGHT_UP = 4096
-"""How many packets are read at once after a pause of the process: more than fit in the receive buffer."""
+"""Maximum number of packets drained after the process was paused. More than the receive buffer holds."""
 
 log = structlog.get_logger()
 
 
 class Membership:
-    """One member of a cluster, on trio. `run` it in a nursery. The other methods need it to run."""
+    """The local member of a gossip cluster. Start `run` in a nursery before using the other methods."""
 
     def __init__(
         self,
@@ -99,8 +100,11 @@ class Membership:
         rng: random.Random,
         save_keyring: SaveKeyring | None = None,
     ) -> None:
-        """`address` is that by which others reach this member. `save_keyring` saves the keyring after another member
-        has changed it. Raises ConfigError, MetaTooLarge, and any error of `incarnations.load`."""
+        """Create the member.
+
+        `address` is where other members reach this one. `save_keyring` is called to persist the keyring after another
+        member has changed it. Raises `ConfigError`, `MetaTooLarge`, and any error of `incarnations.load`.
+        """
         self.name = name
         self.keyring = keyring
         self._swim = Swim(
@@ -128,7 +132,7 @@ class Membership:
         self._saver = IncarnationSaver(incarnations)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part until cancelled. Await `leave` before that if this member leaves the cluster."""
+        """Run the protocol until cancelled. To leave the cluster gracefully, await `leave` first."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             try:
@@ -149,30 +153,30 @@ class Membership:
 
     @property
     def members(self) -> Mapping[str, Member]:
-        """All known members by name, including this one and those dead or left. A live view; empty before `run`."""
+        """Live view of all known members by name, including this one and dead or left ones. Empty before `run`."""
         return MappingProxyType(self._swim.table.members)
 
     @property
     def vitals(self) -> Mapping[str, bytes]:
-        """The latest vitals of each member that has announced some. A live view."""
+        """Live view of the latest vitals (application metrics) of each member that has announced any."""
         return MappingProxyType(self._swim.vitals.data)
 
     def rtt_s(self, name: str) -> float | None:
-        """The smoothed round trip to a member, or None if it was never probed."""
+        """Return the smoothed round-trip time to a member, or None if it was never probed."""
         return self._swim.round_trips.get(name)
 
     def changes(self, *, vitals: bool = True) -> AbstractAsyncContextManager[Subscription]:
         """Subscribe to changes: `async with membership.changes() as changes: async for change in changes: …`
 
-        The changes begin when the context is entered. A slow subscriber only gets the latest change to each member.
-        Without `vitals`, no VitalsChanged wakes the subscriber. In a large cluster, these are nearly all changes.
+        The changes begin when the context is entered. A slow subscriber only gets the latest change to each member. If
+        `vitals` is false, `VitalsChanged` is not delivered; in a large cluster, nearly all changes are of that type.
         """
         return self._subscribers.subscribe(vitals=vitals)
 
     async def join(self, peers: Sequence[Peer]) -> JoinReport:
-        """Join by a push-pull with each of the peers. The report has the reason for each peer that failed.
+        """Join the cluster by exchanging state with each peer, and report which peers failed and why.
 
-        Raises NotRunning.
+        Raises `NotRunning`.
         """
         self._running()
         chosen = {peer.name: peer for peer in peers}
@@ -188,54 +192,63 @@ class Membership:
         return JoinReport(tuple(joining.joined), joining.failed)
 
     def contact(self, name: str) -> None:
-        """Note that the application has had contact with this member. If it seems dead, exchange state with it at once,
-        so that a partition heals before the next attempt to reconnect."""
+        """Record that the application has had contact with the named member.
+
+        If that member is considered dead, exchange state with it immediately, so that a partition heals before the next
+        reconnect attempt.
+        """
         if self._nursery is not None:
             self._handle(Contact(name))
 
     async def leave(self, *, timeout_s: float) -> None:
-        """Announce that this member leaves, and wait until the others know it, but at most `timeout_s`. Raises
-        NotRunning."""
+        """Announce that this member is leaving, and wait up to `timeout_s` for the announcement to spread.
+
+        Raises `NotRunning`.
+        """
         self._running()
         self._handle(Leave())
         with trio.move_on_after(timeout_s):
             await self._leave_spread.wait()
 
     def set_meta(self, meta: bytes) -> None:
-        """Announce new meta (at most 512 bytes). Raises MetaTooLarge."""
+        """Announce new metadata for this member (at most 512 bytes). Raises `MetaTooLarge`."""
         check_meta(meta)
         self._handle_when_started(SetMeta(meta))
 
     def set_vitals(self, vitals: bytes) -> None:
-        """Announce new vitals (at most 256 bytes). Raises MetaTooLarge."""
+        """Announce new vitals (application metrics, at most 256 bytes). Raises `MetaTooLarge`."""
         check_vitals(vitals)
         self._handle_when_started(SetVitals(vitals))
 
     def send_event(self, name: str, payload: bytes) -> None:
-        """Send an event of at most 512 bytes to the subscribers of all members, including this one. The name has the
-        form of a member's name. Raises MetaTooLarge, CodecError, NotRunning."""
+        """Broadcast an event of at most 512 bytes to the subscribers of all members, including this one.
+
+        `name` follows the same rules as a member name. Raises `MetaTooLarge`, `CodecError` or `NotRunning`.
+        """
         self._running()
         self._handle(SendEvent(name, payload))
 
     def distance_s(self, one: str, other: str) -> float | None:
-        """The estimated round trip between any two members, or None if the coordinate of either is unknown."""
+        """Return the estimated round-trip time between two members, or None if either coordinate is unknown."""
         return self._swim.coordinates.distance_s(one, other)
 
     def coordinates(self) -> dict[str, Coordinate]:
-        """All known network coordinates by member, including this one's. A copy."""
+        """Return a copy of all known network coordinates by member name, including this member's."""
         return self._swim.coordinates.known()
 
     async def change_keys(
         self, operation: KeyOperation, key: bytes = b"", *, timeout_s: float, without: Collection[str] = ()
     ) -> KeyReport:
-        """Install, use, remove or list keys at every live member (`key_distribution.py`). The report has the reason for
-        each member that failed. Members in `without` are not asked. Raises NotRunning."""
+        """Install, use, remove or list encryption keys on every live member (see `key_distribution.py`).
+
+        Members in `without` are skipped. The report gives the reason for each member that failed. Raises `NotRunning`.
+        """
         self._running()
         live = [member.name for member in self._swim.table.live() if member.name not in without]
         return await self._key_distribution.change(operation, key, members=live, timeout_s=timeout_s)
 
     async def serve_exchange(self, peer: str, kind: str, payload: bytes) -> bytes:
-        """Answer an exchange of the authenticated member `peer`. Raises CodecError, NotRunning.
+        """Respond to a stream request from the authenticated member `peer`. Raises `CodecError`, `NotRunning`.
 
         `kind` is one of `membership.EXCHANGE_KINDS`. It is not needed here, because the payload has its own type.
         """
@@ -252,7 +265,7 @@ class Membership:
         return self._encode(self._answers.pop(number))
 
     def health(self) -> Health:
-        """A snapshot of this member's metrics."""
+        """Return a snapshot of this member's metrics."""
         return snapshot(self._swim, self._traffic)
 
     def _running(self) -> trio.Nursery:
@@ -316,7 +329,7 @@ class Membership:
                 )
 
     async def _ask(self, question: Exchange) -> None:
-        """Perform an exchange. The core gets any error of the stream as an ExchangeFailed."""
+        """Perform an `Exchange` effect, and pass the response or an `ExchangeFailed` to the state machine."""
         answer: Input
         try:
             payload = await self._exchange.exchange(
@@ -339,7 +352,7 @@ class Membership:
         return encode_exchange(body)
 
     def _note_keys(self, peer: str, state: PushPull, *, joining: bool) -> None:
-        """Get the peer's keys if the cluster's keys were rotated while this member was away or cut off."""
+        """Arrange to fetch the peer's keys if this member missed a key rotation while offline or partitioned."""
         if joining and self._key_distribution.differs(state):
             self._other_keys.add(peer)
         elif not joining and self._key_distribution.is_behind(state):
@@ -363,7 +376,7 @@ class Membership:
             self._received(*await self._packets.receive())
 
     def _catch_up(self) -> None:
-        """Handle the packets that arrived while the process did not run."""
+        """Handle the packets that arrived while the process was paused."""
         for _ in range(MOST_CAUGHT_UP):
             arrived = self._packets.receive_nowait()
             if arrived is None:
@@ -382,10 +395,10 @@ class Membership:
         self._handle(PacketReceived(source, packet))
 
     async def _catch_up_with_keys(self, peer: str) -> None:
-        """Replace this member's keyring by that of a peer, after a rotation that this member missed."""
+        """Replace this member's keyring with a peer's, after a missed key rotation."""
         self._other_keys.discard(peer)
         try:
             await self._key_distribution.catch_up(peer, timeout_s=self._swim.config.exchange_timeout_s)
         except Exception as error:
-            # Until the next exchange reveals the difference again, others only hear this member over streams.
+            # Until the next push-pull triggers a retry, other members can hear this member only over streams.
             log.warning("keys_not_fetched", member=peer, reason=str(error) or type(error).__name__)

@@ -1,4 +1,4 @@
-"""The effects that `Swim.handle` returns. The driver or a simulator performs them."""
+"""Effects returned by the SWIM state machine, `Swim.handle`. The driver or a simulator performs them."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ class Send(Struct, frozen=True):
 
 
 class StartTimer(Struct, frozen=True):
-    """Return the timer as a TimerFired after the delay."""
+    """Start a timer, and deliver it as a `TimerFired` input after the delay."""
 
     timer: Timer
     delay_s: float
 
 
 class JoinExchange(Struct, frozen=True):
-    """The token of the push-pull by which this member joins through `peer`."""
+    """Token that identifies the push-pull (full state exchange) by which this member joins through `peer`."""
 
     peer: str
 
 
 class SyncExchange(Struct, frozen=True):
-    """The token of any other push-pull."""
+    """Token that identifies a push-pull other than a join."""
 
     peer: str
 
 
 class ProbeExchange(Struct, frozen=True):
-    """The token of a probe over a stream."""
+    """Token that identifies a probe sent over a stream instead of UDP."""
 
     sequence: int
 
@@ -47,7 +47,7 @@ ExchangeToken: TypeAlias = JoinExchange | SyncExchange | ProbeExchange
 
 
 class Exchange(Struct, frozen=True):
-    """Send a request to the member `name` over a stream, and return the answer with the token."""
+    """Send a request to the member `name` over a stream, and deliver the response with `token`."""
 
     token: ExchangeToken
     name: str
@@ -57,7 +57,7 @@ class Exchange(Struct, frozen=True):
 
 
 class AnswerExchange(Struct, frozen=True):
-    """The answer to the ExchangeReceived of this number."""
+    """Send the response to the `ExchangeReceived` input that has the same number."""
 
     number: int
     body: ExchangeBody
@@ -71,24 +71,24 @@ class JoinOutcome(Struct, frozen=True):
 
 
 class LeaveSpread(Struct, frozen=True):
-    """The news that this member leaves has been sent often enough."""
+    """This member's leave announcement has been gossiped often enough."""
 
 
 class ReserveIncarnations(Struct, frozen=True):
-    """Save on disk that incarnations up to this one may have been used."""
+    """Persist that incarnation numbers up to `upto` may have been used."""
 
     upto: int
 
 
 class MemberChanged(Struct, frozen=True):
-    """A member is new (`previous` is None), or its state, address or meta changed."""
+    """A member is new (`previous` is None), or its state, address or metadata changed."""
 
     member: Member
     previous: MemberState | None
 
 
 class MemberReaped(Struct, frozen=True):
-    """A member that has long been dead or left was forgotten."""
+    """A member that died or left long ago was removed from the member table."""
 
     name: str
 
@@ -102,7 +102,7 @@ class MemberConflict(Struct, frozen=True):
 
 
 class VitalsChanged(Struct, frozen=True):
-    """A member has new vitals."""
+    """A member announced new vitals (application metrics, such as load)."""
 
     vitals: Vitals
 

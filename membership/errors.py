@@ -1,4 +1,4 @@
-"""The errors of this package.
+"""Exception hierarchy of the membership package.
 
 ```
 MembershipError
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 
 class MembershipError(Exception):
-    """The root of the tree."""
+    """Base class of all membership errors."""
 
 
 class ConfigError(MembershipError, ValueError):
@@ -25,19 +25,19 @@ class ConfigError(MembershipError, ValueError):
 
 
 class MetaTooLarge(MembershipError, ValueError):
-    """Meta, vitals or a user event are over their limit."""
+    """A member's metadata, its vitals (metrics) or a user event exceeds the size limit."""
 
 
 class KeyringError(MembershipError, ValueError):
-    """A key of the wrong length, an unknown key, or the removal of the key in use."""
+    """A key has the wrong length, is unknown, or cannot be removed because it is in use."""
 
 
 class NotRunning(MembershipError):
-    """The operation needs `Membership.run` to be in progress."""
+    """The operation requires `Membership.run` to be running."""
 
 
 class ExchangeRefused(MembershipError):
-    """The other member refused an exchange. The message is its reason."""
+    """The peer rejected a request sent over a stream. The message gives the peer's reason."""
 
 
 class CodecError(MembershipError, ValueError):

@@ -1,10 +1,10 @@
-"""User events: short messages of the application to all members, as in Serf.
+"""User events: short application messages broadcast to all members, as in Serf.
 
-They travel with gossip, after news, and each member passes each event to its subscribers once. The author numbers its
-events. Push-pull carries recent events, so a member that gossip has missed gets them late. A member that has just
-joined does not get earlier ones.
+Events are gossiped with lower priority than membership updates. The author numbers its events, so that each member
+delivers each event to its subscribers only once. Push-pull (the periodic full state exchange) carries recent events, so
+a member that gossip missed receives them late. A member does not receive events from before it joined.
 
-Events may arrive in any order. An event of an unknown author is dropped, and arrives again with a push-pull.
+Events may arrive in any order. An event from an unknown author is dropped, and arrives again with a push-pull.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from membership.member import MemberTable
 from membership.messages import UserEvent
 
 WINDOW = 256
-"""An event whose number is this far below its author's latest one counts as already received."""
+"""Deduplication window: an event this far below its author's latest number counts as already received."""
 RECENT_EVENTS = 128
 RECENT_S = 120.0
-"""Push-pulls carry at most `RECENT_EVENTS` events of the last `RECENT_S`, which is a few push-pull intervals."""
+"""Maximum age of the events in a push-pull: a few push-pull intervals. `RECENT_EVENTS` limits the count."""
 MAX_QUEUED = 1024
-"""The limit of events that wait for gossip. Further ones only travel by push-pull."""
+"""Capacity of the event gossip queue. Excess events spread only by push-pull."""
 
 
 class _Received:
-    """The numbers of one author's received events: the latest, and a bit for each number in the window below it."""
+    """Sliding window of the event numbers received from one author: the latest number and a bitmap."""
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch
@@ -36,7 +36,7 @@ class _Received:
         self.bits = 0
 
     def add(self, number: int) -> bool:
-        """Add a number. True if it is new."""
+        """Record an event number, and return whether it is new."""
         if number > self.newest:
             self.bits = ((self.bits << (number - self.newest)) | 1) & ((1 << WINDOW) - 1) if self._near(number) else 1
             self.newest = number
@@ -74,11 +74,14 @@ class EventBoard:
         self._effects.append(UserEventHeard(event))
 
     say = send
-    """The name in version 0.2.0."""
+    """Backward-compatible alias from version 0.2.0."""
 
     @accept_former(tell="publish")
     def hear(self, event: UserEvent, now_s: float, *, publish: bool = True) -> None:
-        """Handle a received event, unless it is a repetition. Without `publish`, only remember that it was received."""
+        """Publish and forward a received event, unless it is a duplicate.
+
+        If `publish` is false, only mark the event as received.
+        """
         if event.author == self._own_name or self._table.get(event.author) is None:
             return
         received = self._received.get(event.author)
@@ -89,13 +92,13 @@ class EventBoard:
             self._effects.append(UserEventHeard(event))
 
     def recent(self, now_s: float) -> Sequence[UserEvent]:
-        """The events for a push-pull."""
+        """Return the recent events to include in a push-pull."""
         for key in [key for key, (heard_s, _) in self._recent.items() if heard_s < now_s - RECENT_S]:
             del self._recent[key]
         return tuple(event for _, event in self._recent.values())
 
     def forget(self, name: str) -> None:
-        """Drop a member that is gone."""
+        """Drop the deduplication window of a departed member."""
         self._received.pop(name, None)
 
     def _spread(self, event: UserEvent, now_s: float) -> None:

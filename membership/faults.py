@@ -1,6 +1,6 @@
-"""Faults of a simulated network: loss, delay, duplication and cuts, by a seeded random generator.
+"""Fault injection for simulated networks: packet loss, delay, duplication and link cuts.
 
-The in-memory network and the simulator of the pure cores share them.
+Faults come from a seeded random generator. The in-memory network and the SWIM simulator both use this module.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from membership.randomness import Randomness
 
 
 class LinkQuality(msgspec.Struct, frozen=True, kw_only=True):
-    """The quality of every link."""
+    """Loss, duplication and delay settings that apply to every link."""
 
     loss: float = 0.0
     """Share of packets that never arrive."""
@@ -26,7 +26,10 @@ class LinkQuality(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Faults:
-    """The fate of each packet. Cuts are one-way: `cut(a, b)` stops what a sends to b."""
+    """Decides whether each packet is lost, delayed or duplicated.
+
+    Cuts are one-way: `cut(a, b)` drops packets from a to b.
+    """
 
     def __init__(self, quality: LinkQuality, rng: Randomness) -> None:
         self.quality = quality
@@ -34,7 +37,7 @@ class Faults:
         self._cuts: set[tuple[Address, Address]] = set()
 
     def fate(self, source: Address, target: Address) -> tuple[float, ...]:
-        """The delays, in seconds, after which copies arrive; empty if the packet is lost."""
+        """Return the delay in seconds of each delivered copy of a packet, or an empty tuple if it is lost."""
         if (source, target) in self._cuts or self._rng.random() < self.quality.loss:
             return ()
         if self._rng.random() < self.quality.duplication:
@@ -42,16 +45,16 @@ class Faults:
         return (self.delay_s(),)
 
     def delay_s(self) -> float:
-        """One random delay."""
+        """Return a random packet delay."""
         spread_s = self.quality.delay_max_s - self.quality.delay_min_s
         return self.quality.delay_min_s + spread_s * self._rng.random()
 
     def is_cut(self, source: Address, target: Address) -> bool:
-        """Whether no packet can get from `source` to `target`."""
+        """Return whether the link from `source` to `target` is cut."""
         return (source, target) in self._cuts
 
     def cut(self, source: Address, target: Address) -> None:
-        """Lose all packets from `source` to `target`."""
+        """Drop all packets from `source` to `target`."""
         self._cuts.add((source, target))
 
     def partition(self, one_side: Iterable[Address], other_side: Iterable[Address]) -> None:

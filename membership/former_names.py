@@ -1,4 +1,4 @@
-"""Keeps the names of parameters that a released version had."""
+"""Backward compatibility for keyword parameters that were renamed after a release."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 def accept_former(**present_by_former: str) -> Callable[[Callable[P, T]], Callable[P, T]]:
-    """Make a decorator by which a function also takes keyword arguments under their former names."""
+    """Return a decorator that makes a function accept keyword arguments under their old names too."""
 
     def decorate(function: Callable[P, T]) -> Callable[P, T]:
         @wraps(function)

@@ -1,10 +1,12 @@
-"""Rounds of gossip: when news are sent apart from probes, and to which members.
+"""Schedules gossip rounds, which send updates independently of probes, and picks their recipients.
 
-Memberlist gossips at a fixed interval. Here the first news after a quiet time are sent at once. Later news wait for the
-rest of the gossip interval, except for a short burst. Each piece of news is sent as often as in memberlist, but crosses
-the cluster in a few round trips instead of a few intervals, and a member without news does not wake up. Vitals without
-other news wait for a random part of an interval, so that several are sent together. Their rounds have a budget, because
-some member of a large cluster always has new vitals. Beyond the budget, they travel mostly with probes and acks.
+Memberlist gossips at a fixed interval. Here, the first update after an idle period is sent immediately. Later updates
+wait for the rest of the gossip interval, except for a short burst. Each update is sent as often as in memberlist, but
+crosses the cluster in a few round trips instead of a few intervals, and an idle member does not wake up.
+
+If only vitals (members' application metrics) are queued, they wait for a short random delay so that several are sent
+together. Vitals rounds are rate-limited, because in a large cluster some member always has new vitals. Beyond that
+limit, vitals travel mostly on probes and acks.
 """
 
 from __future__ import annotations
@@ -21,13 +23,13 @@ from membership.rotation import Rotation
 from membership.timers import GossipTick, VitalsTick
 
 VITALS_PACE = 2
-"""The longest wait of vitals for others, in gossip intervals."""
+"""Maximum batching delay for vitals, in gossip intervals."""
 
 VITALS_BURST = 8
-"""How many rounds for vitals may follow each other at that pace."""
+"""Burst size of the vitals rate limit: the number of consecutive rounds allowed at `VITALS_PACE`."""
 
 VITALS_SUSTAINED_PACE = 25
-"""After how many gossip intervals one more round for vitals is allowed."""
+"""Refill period of the vitals rate limit: gossip intervals per additional round."""
 
 BURST_PACE = 1 / 8
 """The pause between the rounds of a burst, as a share of the gossip interval."""
@@ -61,12 +63,12 @@ class Gossip:
         self._burst_counted_s = 0.0
         self._vitals_paced = False
         self._vitals_budget_full_s = -math.inf
-        """When the budget of rounds for vitals will be full again."""
+        """The time at which the vitals rate limit will be fully refilled."""
         self._puts_seen = 0
         self._vitals_puts_seen = 0
 
     def wake(self) -> None:
-        """Start the timers of rounds if new messages were queued."""
+        """Schedule a gossip round if new messages were queued."""
         puts = sum(queue.puts for queue in self._urgent)
         if puts != self._puts_seen:
             self._puts_seen = puts
@@ -81,8 +83,10 @@ class Gossip:
                 self._effects.append(StartTimer(VitalsTick(), delay_s))
 
     def tick(self, now_s: float) -> None:
-        """Send news, and schedule the next round while any are left. Stops without a receiver, until there are new
-        messages."""
+        """Run a gossip round, and schedule the next one while updates remain.
+
+        If there is no recipient, rounds stop until new messages are queued.
+        """
         has_news = any(self._urgent)
         has_sent = (has_news or bool(self._vitals)) and self._round(now_s)
         self._paced = has_news and has_sent
@@ -90,7 +94,7 @@ class Gossip:
             self._effects.append(StartTimer(GossipTick(), self._pause_s(now_s)))
 
     def _pause_s(self, now_s: float) -> float:
-        """The time until the next round, which is short while news are left and the burst is not used up."""
+        """Return the delay until the next round: short if updates remain and the burst allowance permits."""
         interval_s = self._config.gossip_interval_s
         earned = (now_s - self._burst_counted_s) / interval_s
         self._burst_left = min(float(self._config.gossip_burst), self._burst_left + earned)
@@ -101,7 +105,7 @@ class Gossip:
         return interval_s * BURST_PACE
 
     def vitals_tick(self, now_s: float) -> None:
-        """Send the vitals for which other packets had no room, or wait until the budget allows it."""
+        """Gossip the vitals that did not fit in other packets, or reschedule if the rate limit is reached."""
         interval_s = self._config.gossip_interval_s
         cost_s = VITALS_SUSTAINED_PACE * interval_s
         allowed_s = self._vitals_budget_full_s - (VITALS_BURST - 1) * cost_s
@@ -114,7 +118,7 @@ class Gossip:
             self._effects.append(StartTimer(VitalsTick(), VITALS_PACE * interval_s))
 
     def _round(self, now_s: float) -> bool:
-        """Send to a few members, also to recently dead ones, which may be alive. False if there is no receiver."""
+        """Gossip to a few members, including recently dead ones that may be alive. Return False if there are none."""
         dead_since_s = now_s - self._config.gossip_to_dead_s
         chosen: set[str] = set()
 

@@ -1,4 +1,4 @@
-"""One member's metrics, as the application reads them."""
+"""Metrics of the local gossip member, as exposed to the application."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     probes: int
     failed_probes: int
     fallback_acks: int
-    """Probes that were answered only over the stream, which means that UDP to a member is broken."""
+    """Probes acknowledged only over the stream, which means that UDP to a member is broken."""
     suspicions: int
     """Suspicions of other members."""
     suspicions_refuted: int
-    """Those of `suspicions` that the suspect refuted."""
+    """How many of `suspicions` were refuted by the suspect."""
     refutations: int
     """How often this member refuted a claim about itself."""
     conflicts: int
@@ -53,12 +53,12 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     rtt_bounds_s: tuple[float, ...]
     """Upper bounds of the histogram of round trips to probed members."""
     rtt_counts: tuple[int, ...]
-    """The number of round trips up to each bound. The last number is that of longer ones."""
+    """Round-trip count per histogram bucket. The last entry counts round trips above the highest bound."""
     rtt_sum_s: float
 
 
 def snapshot(swim: Swim, traffic: Traffic) -> Health:
-    """The current metrics."""
+    """Return a snapshot of the current metrics."""
     states = [member.state for member in swim.table.members.values()]
     counters = swim.counters
     return Health(

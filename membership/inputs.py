@@ -1,4 +1,4 @@
-"""The inputs of `Swim.handle`: packets, timers, and calls of the application."""
+"""Inputs to the SWIM state machine, `Swim.handle`: packets, timers and application calls."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Peer(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """Begin to probe and gossip. The first input, and only once."""
+    """Start probing and gossiping. Must be the first input, and be sent only once."""
 
 
 class PacketReceived(Struct, frozen=True):
@@ -32,35 +32,35 @@ class PacketReceived(Struct, frozen=True):
 
 
 class TimerFired(Struct, frozen=True):
-    """The delay of a StartTimer is over."""
+    """A timer requested by a `StartTimer` effect has expired."""
 
     timer: Timer
 
 
 class Join(Struct, frozen=True):
-    """Exchange state with each of these peers. A JoinOutcome follows for each."""
+    """Join by exchanging state with these peers. Each produces a `JoinOutcome` effect."""
 
     peers: Sequence[Peer]
 
 
 class Contact(Struct, frozen=True):
-    """The application has had contact with this member."""
+    """The application has had contact with the named member, which suggests that it is alive."""
 
     name: str
 
 
 class Leave(Struct, frozen=True):
-    """Announce that this member leaves. A LeaveSpread follows."""
+    """Announce that this member is leaving. A `LeaveSpread` effect follows once that has been gossiped."""
 
 
 class SetMeta(Struct, frozen=True):
-    """Announce new meta under a new incarnation."""
+    """Announce new member metadata under a new incarnation number."""
 
     meta: bytes
 
 
 class SetVitals(Struct, frozen=True):
-    """Announce new vitals."""
+    """Announce new vitals (application metrics, such as load)."""
 
     data: bytes
 
@@ -73,7 +73,7 @@ class SendEvent(Struct, frozen=True):
 
 
 class ExchangeReceived(Struct, frozen=True):
-    """Another member sent a request over a stream. An AnswerExchange with the same number follows."""
+    """A peer sent a request over a stream. The response is an `AnswerExchange` effect with the same number."""
 
     number: int
     peer: str
@@ -81,7 +81,7 @@ class ExchangeReceived(Struct, frozen=True):
 
 
 class ExchangeAnswered(Struct, frozen=True):
-    """The answer to an Exchange effect."""
+    """The response to a request made by an `Exchange` effect has arrived."""
 
     token: ExchangeToken
     body: ExchangeBody
@@ -95,7 +95,7 @@ class ExchangeFailed(Struct, frozen=True):
 
 
 SayEvent = SendEvent
-"""The name in version 0.2.0."""
+"""Backward-compatible alias from version 0.2.0."""
 
 Input: TypeAlias = (
     Start

@@ -1,4 +1,4 @@
-"""The calls of `Membership.join` that wait for their peers."""
+"""Tracks in-progress `Membership.join` calls until each peer has responded or failed."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from membership.effects import JoinOutcome
 
 
 class JoinReport(msgspec.Struct, frozen=True):
-    """The result of joining, for each peer."""
+    """The result of a join: which peers succeeded and which failed."""
 
     joined: tuple[str, ...]
     failed: Mapping[str, str]
-    """The reason of each failure by the peer's name."""
+    """The failure reason, by peer name."""
 
 
 class Joining(msgspec.Struct):
-    """A waiting call of `Membership.join`."""
+    """State of one in-progress `Membership.join` call."""
 
     waiting: set[str]
     joined: list[str]
@@ -28,23 +28,23 @@ class Joining(msgspec.Struct):
 
 
 class Joins:
-    """All waiting calls."""
+    """All in-progress `Membership.join` calls."""
 
     def __init__(self) -> None:
         self._joins: list[Joining] = []
 
     def begin(self, names: Iterable[str]) -> Joining:
-        """Add a call that waits for these peers. The caller must pass it to `end` in any case."""
+        """Register a join that waits for these peers. The caller must always pass the result to `end`."""
         joining = Joining(set(names), [], {}, trio.Event())
         self._joins.append(joining)
         return joining
 
     def end(self, joining: Joining) -> None:
-        """Remove a call."""
+        """Unregister a join."""
         self._joins.remove(joining)
 
     def outcome(self, outcome: JoinOutcome) -> None:
-        """Record the result of one peer in all calls that wait for it."""
+        """Record one peer's result in every join that is waiting for that peer."""
         for joining in self._joins:
             if outcome.peer in joining.waiting:
                 joining.waiting.remove(outcome.peer)
@@ -56,7 +56,7 @@ class Joins:
                     joining.done.set()
 
     def abandon(self) -> None:
-        """Let all calls return, because this member has stopped."""
+        """Fail all pending peers and wake all joins, because this member has stopped."""
         for joining in self._joins:
             joining.failed.update(dict.fromkeys(joining.waiting, "this member stopped"))
             joining.waiting.clear()

@@ -1,9 +1,9 @@
-"""Changes and lists the keyrings of all members while the cluster runs, as Serf's `keys` does.
+"""Online rotation and listing of the gossip encryption keys on all members, like `serf keys`.
 
-A rotation has three rounds over all members: install the new key, use it, and remove the old one. If a member fails in
-one round, the next one must wait; see `KeyReport.complete`. A round that would cut a member off does not begin: a key
-is only used once all members have it, and only removed once none uses it. The rounds travel over streams, which are
-encrypted separately, so they also reach a member with an old keyring.
+A rotation takes three cluster-wide rounds: install the new key, use it, and remove the old key. If any member fails in
+a round, the next round must wait; see `KeyReport.complete`. A round that would isolate a member is never started: a key
+is used only once all members have it, and removed only once no member uses it. Requests travel over streams, which have
+their own encryption, so they also reach members with an outdated keyring.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ SaveKeyring: TypeAlias = Callable[[Keyring], Awaitable[None]]
 
 
 def fingerprint(key: bytes) -> str:
-    """The public name of a secret key: 16 hexadecimal digits."""
+    """Return a non-secret identifier of a key: 16 hexadecimal digits."""
     return _fingerprint(key).hex()
 
 
@@ -39,14 +39,14 @@ def _fingerprint(key: bytes) -> bytes:
 
 
 class KeyReport(msgspec.Struct, frozen=True):
-    """The result of a round, for each member."""
+    """The per-member results of one cluster-wide key operation."""
 
     rings: Mapping[str, tuple[str, ...]]
-    """The fingerprints of each successful member's keys, the one in use first."""
+    """The key fingerprints of each member that succeeded, with the active key first."""
     failed: Mapping[str, str]
-    """The reason of each failure by the member's name."""
+    """The failure reason, by member name."""
     begun: bool = True
-    """False if no keyring was changed, because a member was not ready."""
+    """False if the operation was not started because a member was not ready. No keyring changed then."""
 
     @property
     def complete(self) -> bool:
@@ -55,7 +55,10 @@ class KeyReport(msgspec.Struct, frozen=True):
 
 
 class KeyDistribution:
-    """Both sides of a round. `save` is called with the keyring after each change, before the change is reported."""
+    """Sends key operations to other members and serves theirs.
+
+    `save` is called with the keyring after each change, before the change is reported.
+    """
 
     def __init__(self, own_name: str, keyring: Keyring, exchange: StreamExchange, save: SaveKeyring | None) -> None:
         self._own_name = own_name
@@ -65,29 +68,29 @@ class KeyDistribution:
 
     @accept_former(told="state")
     def sign(self, state: PushPull) -> PushPull:
-        """Add the fingerprint and the generation of the key that this member uses."""
+        """Return `state` with the fingerprint and generation of this member's active key added."""
         return msgspec.structs.replace(
             state, key_fingerprint=_fingerprint(self._keyring.used), key_generation=self._keyring.generation
         )
 
     @accept_former(told="state")
     def is_behind(self, state: PushPull) -> bool:
-        """Whether the sender of `state` uses the key of a later rotation."""
+        """Return whether the sender of `state` uses a key from a later rotation than this member."""
         return self._uses_other_key(state) and state.key_generation > self._keyring.generation
 
     @accept_former(told="state")
     def differs(self, state: PushPull) -> bool:
-        """Whether the sender of `state` uses another key, which is not known to be older."""
+        """Return whether the sender of `state` uses a different key that is not known to be older."""
         return self._uses_other_key(state) and state.key_generation >= self._keyring.generation
 
     is_apart = differs
-    """The name in version 0.2.0."""
+    """Backward-compatible alias from version 0.2.0."""
 
     def _uses_other_key(self, state: PushPull) -> bool:
         return state.key_fingerprint not in (b"", _fingerprint(self._keyring.used))
 
     async def serve(self, request: KeyRequest) -> ExchangeBody:
-        """Carry out another member's request. Answers with a Refusal if the keyring does not allow it."""
+        """Execute another member's key request. Respond with a `Refusal` if the keyring rejects it."""
         try:
             await self._apply(request)
         except KeyringError as error:
@@ -99,7 +102,7 @@ class KeyDistribution:
     async def change(
         self, operation: KeyOperation, key: bytes, *, members: Sequence[str], timeout_s: float
     ) -> KeyReport:
-        """Carry out a round at all these members, if each of them is ready."""
+        """Run a key operation on all `members`. USE and REMOVE start only if every member is ready."""
         if operation in (KeyOperation.USE, KeyOperation.REMOVE):
             before = await self._ask_all(KeyOperation.LIST, b"", members=members, timeout_s=timeout_s)
             unready = {name: why for name, ring in before.rings.items() if (why := _why_not(operation, key, ring))}
@@ -132,9 +135,9 @@ class KeyDistribution:
         return KeyReport(dict(sorted(rings.items())), dict(sorted(failed.items())))
 
     async def catch_up(self, peer: str, *, timeout_s: float) -> None:
-        """Replace the keyring by that of a peer that uses another key, unless this member's is newer.
+        """Replace the local keyring with a peer's if its active key differs, unless the local keyring is newer.
 
-        Raises KeyringError, and any error of the stream.
+        Raises `KeyringError`, and any stream error.
         """
         answer = _accepted(await self._ask(peer, KeyRequest(KeyOperation.FETCH, b""), timeout_s))
         if answer.keys and answer.keys[0] != self._keyring.used and answer.generation >= self._keyring.generation:
@@ -164,7 +167,7 @@ class KeyDistribution:
 
 
 def _why_not(operation: KeyOperation, key: bytes, ring: Sequence[str]) -> str:
-    """The reason why a member with these keys would lose packets by the operation, or ""."""
+    """Return why the operation would make a member with these keys lose packets, or "" if it is safe."""
     if operation is KeyOperation.USE and fingerprint(key) not in ring:
         return "install the key before using it"
     if operation is KeyOperation.REMOVE and fingerprint(key) == ring[0]:

@@ -1,4 +1,4 @@
-"""The keys that encrypt packets. Several keys decrypt, but only one encrypts.
+"""The keyring for gossip packet encryption: any key can decrypt, but only the active key encrypts.
 
 To rotate the key without losing a packet, install the new key on every member, then use it on every member, and then
 remove the old one from every member. Between these steps, each member can decrypt the packets of all others. A keyring
@@ -26,15 +26,18 @@ class _Kept(msgspec.Struct, frozen=True):
 
 
 class Keyring:
-    """32-byte NaCl SecretBox keys, the one in use first."""
+    """An ordered set of 32-byte NaCl SecretBox keys, with the active key first."""
 
     def __init__(self, keys: Sequence[bytes], generation: int = 0) -> None:
-        """`keys[0]` encrypts, and all keys decrypt. Raises KeyringError without keys, or if one has not 32 bytes."""
+        """Create a keyring in which `keys[0]` encrypts and all keys decrypt.
+
+        Raises `KeyringError` if there are no keys, or a key is not 32 bytes long.
+        """
         self._boxes: dict[bytes, SecretBox] = {}
         self.replace(keys, generation)
 
     def replace(self, keys: Sequence[bytes], generation: int) -> None:
-        """Replace all keys. Raises as `Keyring`, and then keeps the old ones."""
+        """Replace all keys. If the new keys are invalid, keep the old ones and raise `KeyringError`."""
         if not keys:
             raise KeyringError("a keyring needs at least one key")
         before, self._boxes = self._boxes, {}
@@ -54,12 +57,12 @@ class Keyring:
 
     @property
     def used(self) -> bytes:
-        """The key that encrypts."""
+        """The active key, which encrypts outgoing packets."""
         return self._used
 
     @property
     def keys(self) -> tuple[bytes, ...]:
-        """All keys, the used one first."""
+        """All keys, with the active key first."""
         return (self._used, *(key for key in self._boxes if key != self._used))
 
     def install(self, key: bytes) -> None:
@@ -71,8 +74,7 @@ class Keyring:
         self._boxes.setdefault(key, SecretBox(key))
 
     def use(self, key: bytes, generation: int = 0) -> None:
-        """Encrypt with `key`, which must be installed. `generation` counts only if it is higher than the current
-        one."""
+        """Make the installed `key` the active key. `generation` is adopted only if it exceeds the current one."""
         if key not in self._boxes:
             raise KeyringError("install the key before using it")
         self._used = key
@@ -90,7 +92,7 @@ class Keyring:
         return bytes(self._boxes[self._used].encrypt(plain))
 
     def open(self, sealed: bytes) -> bytes:
-        """Decrypt with any of the keys. Raises NotSealedForUs if none fits."""
+        """Decrypt with any of the keys. Raises `NotSealedForUs` if no key works."""
         if len(sealed) > SEAL_BYTES:
             for key in self.keys:
                 try:

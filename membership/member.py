@@ -1,12 +1,12 @@
-"""Members, their states, and which of two claims about a member wins (SWIM §4.2).
+"""The member table, member states, and precedence between conflicting claims (SWIM §4.2).
 
-A claim consists of an incarnation and a state. The higher incarnation wins, and within an incarnation the later state
-in `alive < suspect < dead < left`. The table keeps the highest claim, so members that have heard the same claims
-agree, in whatever order these arrived. In the paper, *confirm* overrides every incarnation. Here members return under
-their old names, so a death only overrides claims up to its own incarnation.
+A claim about a member consists of an incarnation number and a state. The higher incarnation wins; within one
+incarnation, the later state in `alive < suspect < dead < left` wins. The table keeps the highest claim, so members that
+received the same claims agree, regardless of arrival order. In the paper, *confirm* overrides every incarnation. Here
+members rejoin under their old names, so a death overrides claims only up to its own incarnation.
 
-When a member is reaped, its incarnation is kept as a *floor*: an old Alive that is still on its way must not bring the
-member back.
+When a member is reaped (removed from the table), its last incarnation is kept as a *floor*, so that a delayed `Alive`
+message cannot resurrect it.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ Address: TypeAlias = tuple[str, int]
 """IP address and port."""
 
 MAX_FLOORS = 65_536
-"""How many floors are kept. The oldest are dropped first, which bounds memory if names are never reused."""
+"""Maximum number of floors kept. The oldest go first, which bounds memory if names are never reused."""
 
 
 class MemberState(IntEnum):
-    """The states in order. Within one incarnation, a member's state only increases."""
+    """Member states in order of precedence. Within one incarnation, a member's state only increases."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -39,7 +39,7 @@ class MemberState(IntEnum):
 
 
 class Member(msgspec.Struct, frozen=True):
-    """One member as this node knows it."""
+    """The local node's record of one cluster member."""
 
     name: str
     address: str
@@ -48,8 +48,10 @@ class Member(msgspec.Struct, frozen=True):
     state: MemberState
     meta: bytes
     meta_incarnation: int
-    """The incarnation that announced `address` and `meta`. Lower than `incarnation` if only a suspicion or death of the
-    newer incarnation has arrived."""
+    """The incarnation that announced `address` and `meta`.
+
+    It is lower than `incarnation` if only a suspicion or death has been received for the newer incarnation.
+    """
     state_since_s: float
     """The local monotonic time of the last change of state. Not comparable between nodes."""
 
@@ -65,7 +67,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 def overrides(incarnation: int, state: MemberState, member: Member) -> bool:
-    """Whether the claim of this incarnation and state overrides that in `member` (SWIM §4.2)."""
+    """Return whether a claim with this incarnation and state overrides the record `member` (SWIM §4.2)."""
     return (incarnation, state) > (member.incarnation, member.state)
 
 
@@ -78,7 +80,7 @@ class MemberTable:
         self._live = 0
 
     def get(self, name: str) -> Member | None:
-        """The member, or None."""
+        """Return the named member, or None if it is unknown."""
         return self.members.get(name)
 
     def put(self, member: Member) -> None:
@@ -89,11 +91,11 @@ class MemberTable:
         self._floors.pop(member.name, None)
 
     def live_count(self) -> int:
-        """The number of members that are alive or suspect: the n of every formula."""
+        """Return the number of alive or suspect members, which is n in the protocol's formulas."""
         return self._live
 
     def live(self) -> Iterator[Member]:
-        """The members that are alive or suspect."""
+        """Iterate over the alive and suspect members."""
         return (member for member in self.members.values() if member.is_live)
 
     def raise_floor(self, name: str, incarnation: int) -> None:
@@ -104,7 +106,7 @@ class MemberTable:
             del self._floors[next(iter(self._floors))]
 
     def floor(self, name: str) -> int | None:
-        """The incarnation up to which claims about an unknown member are ignored, or None."""
+        """Return the incarnation up to which claims about an unknown member are ignored, or None."""
         return self._floors.get(name)
 
     def above_floor(self, name: str, incarnation: int) -> bool:
@@ -113,7 +115,7 @@ class MemberTable:
         return floor is None or incarnation > floor
 
     def reap(self, *, before_s: float) -> list[Member]:
-        """Forget the members that have been dead or left since before this time, but keep their floors."""
+        """Remove and return the members that died or left before `before_s`, keeping their floors."""
         reaped = [m for m in self.members.values() if not m.is_live and m.state_since_s < before_s]
         for member in reaped:
             del self.members[member.name]

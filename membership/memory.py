@@ -1,4 +1,4 @@
-"""Simulated networks in memory, for drivers under trio's virtual time."""
+"""In-memory datagram and stream networks for testing `Membership` under trio's virtual clock."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ Serve: TypeAlias = Callable[[str, str, bytes], Awaitable[bytes]]
 
 
 class MemoryNetwork:
-    """Datagrams between transports of one process, subject to `Faults`."""
+    """An in-process datagram network with fault injection by `Faults`."""
 
     def __init__(self, faults: Faults) -> None:
         self.faults = faults
         self._transports: dict[Address, MemoryTransport] = {}
 
     def attach(self, address: Address) -> MemoryTransport:
-        """A new transport at this address. An older one there receives nothing after that."""
+        """Return a new transport at this address, replacing any previous one."""
         transport = MemoryTransport(self, address)
         self._transports[address] = transport
         return transport
 
     def detach(self, address: Address) -> None:
-        """Lose all packets to this address, as if the machine were off."""
+        """Drop all packets to this address, as if the machine were off."""
         self._transports.pop(address, None)
 
     def deliver(self, datagram: bytes, source: Address, target: Address) -> None:
@@ -84,14 +84,14 @@ class MemoryTransport:
 
 
 class MemoryExchanges:
-    """Streams between the members of one process."""
+    """An in-process network for stream requests between members."""
 
     def __init__(self, faults: Faults) -> None:
         self.faults = faults
         self._servers: dict[str, tuple[Address, Serve]] = {}
 
     def serve(self, name: str, address: Address, serve: Serve) -> None:
-        """Answer exchanges with the member `name` by `serve`."""
+        """Register `serve` as the handler of requests sent to the member `name`."""
         self._servers[name] = (address, serve)
 
     def stop(self, name: str) -> None:
@@ -99,11 +99,11 @@ class MemoryExchanges:
         self._servers.pop(name, None)
 
     def client(self, name: str, address: Address) -> MemoryExchange:
-        """The `StreamExchange` of the member `name`."""
+        """Return a `StreamExchange` that sends requests as the member `name`."""
         return MemoryExchange(self, name, address)
 
     async def ask(self, name: str, address: Address, target: str, kind: str, payload: bytes) -> bytes:
-        """Carry out one exchange. It hangs if either direction is cut."""
+        """Send one request and return its response. Hangs if the link is cut in either direction."""
         if target not in self._servers:
             raise ConnectionRefusedError(f"member {target} does not run")
         there, serve = self._servers[target]
@@ -116,7 +116,7 @@ class MemoryExchanges:
 
 
 class MemoryExchange:
-    """A `StreamExchange` among MemoryExchanges."""
+    """A `StreamExchange` on a `MemoryExchanges` network."""
 
     def __init__(self, exchanges: MemoryExchanges, name: str, address: Address) -> None:
         self._exchanges = exchanges

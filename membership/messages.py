@@ -1,4 +1,4 @@
-"""The messages between members, with a limit for every field.
+"""Messages of the membership protocol, with a size or range limit on every field.
 
 Packets carry `Message`s (SWIM §3 and §4.2, Lifeguard §IV), and exchanges over streams carry `ExchangeBody`s. Both are
 msgpack arrays that begin with a tag. A later version can append fields, which older ones ignore.
@@ -37,14 +37,14 @@ Reason: TypeAlias = Annotated[str, Meta(max_length=500)]
 
 
 class Ping(Struct, frozen=True, array_like=True, tag=1):
-    """Asks `target` for an Ack. Another member that now has the address does not answer."""
+    """Requests an `Ack` from `target`. A different member that now has the same address does not respond."""
 
     sequence: Sequence32
     target: Name
 
 
 class PingRequest(Struct, frozen=True, array_like=True, tag=2):
-    """SWIM's ping-req: asks a helper to ping `target`, and to answer with a Nack if there is no Ack in time."""
+    """SWIM's ping-req: asks a helper to ping `target`, and to send a `Nack` if no `Ack` arrives in time."""
 
     sequence: Sequence32
     target: Name
@@ -53,20 +53,23 @@ class PingRequest(Struct, frozen=True, array_like=True, tag=2):
 
 
 class Ack(Struct, frozen=True, array_like=True, tag=3):
-    """Answers a Ping, with the sender's network coordinate. A helper forwards it without one."""
+    """The response to a `Ping`, with the sender's network coordinate. Acks relayed by a helper have none."""
 
     sequence: Sequence32
     coordinate: CoordinateBytes = b""
 
 
 class Nack(Struct, frozen=True, array_like=True, tag=4):
-    """Lifeguard: a helper's answer to a PingRequest whose target has not answered in time."""
+    """A helper's response to a `PingRequest` whose target did not respond in time (Lifeguard)."""
 
     sequence: Sequence32
 
 
 class Alive(Struct, frozen=True, array_like=True, tag=5):
-    """`name` is alive at this address, with this meta. Only the member itself creates a new incarnation."""
+    """Announces that `name` is alive at this address, with this metadata.
+
+    Only the member itself creates a new incarnation.
+    """
 
     name: Name
     host: Host
@@ -81,7 +84,7 @@ class Alive(Struct, frozen=True, array_like=True, tag=5):
 
 
 class Suspect(Struct, frozen=True, array_like=True, tag=6):
-    """`accuser` could not reach `name` in this incarnation."""
+    """Announces that `accuser` could not reach this incarnation of `name`."""
 
     name: Name
     incarnation: Incarnation
@@ -97,17 +100,17 @@ class Dead(Struct, frozen=True, array_like=True, tag=7):
 
 
 class Left(Struct, frozen=True, array_like=True, tag=8):
-    """`name` has left the cluster."""
+    """Announces that `name` has left the cluster gracefully."""
 
     name: Name
     incarnation: Incarnation
 
 
 class Vitals(Struct, frozen=True, array_like=True, tag=9):
-    """The vitals of `name`, whose format the application defines. Those with the greater (epoch, number) are newer.
+    """A member's application-defined metrics. The message with the greater (epoch, number) is newer.
 
-    The epoch is the member's incarnation at that time, which rises with restarts, even if the stored incarnation is
-    lost. The number counts within one process.
+    The epoch is the member's incarnation when it sent the message. It increases across restarts, even if the stored
+    incarnation is lost. The number is a counter within one process.
     """
 
     name: Name
@@ -117,13 +120,15 @@ class Vitals(Struct, frozen=True, array_like=True, tag=9):
 
     @property
     def version(self) -> tuple[int, int]:
-        """A greater version is newer."""
+        """The (epoch, number) pair. A greater version is newer."""
         return (self.epoch, self.number)
 
 
 class UserEvent(Struct, frozen=True, array_like=True, tag=10):
-    """An application's message to all members, identified by (author, epoch, number). The epoch is the author's
-    incarnation when its process sent its first event."""
+    """An application message broadcast to all members, identified by (author, epoch, number).
+
+    The epoch is the author's incarnation when its process sent its first event.
+    """
 
     author: Name
     epoch: Incarnation
@@ -146,7 +151,7 @@ class Packet(Struct, frozen=True, array_like=True):
 
 
 class MemberRecord(Struct, frozen=True, array_like=True):
-    """One entry of a member table, for push-pull."""
+    """One member table entry, as sent in a `PushPull`."""
 
     name: Name
     host: Host
@@ -176,7 +181,7 @@ class MemberRecord(Struct, frozen=True, array_like=True):
 
 
 class PushPull(Struct, frozen=True, array_like=True, tag=1):
-    """The sender's whole state. The answer is a PushPull too."""
+    """The sender's full state, sent for anti-entropy. The response is also a `PushPull`."""
 
     lowest_version: Version
     highest_version: Version
@@ -190,7 +195,7 @@ class PushPull(Struct, frozen=True, array_like=True, tag=1):
 
 
 class StreamPing(Struct, frozen=True, array_like=True, tag=2):
-    """A Ping over a stream, which does not depend on UDP. The endpoint distinguishes two owners of one name."""
+    """A ping sent over a stream instead of UDP. Host and port distinguish two members that use one name."""
 
     target: Name
     host: Host
@@ -198,13 +203,13 @@ class StreamPing(Struct, frozen=True, array_like=True, tag=2):
 
 
 class StreamAck(Struct, frozen=True, array_like=True, tag=3):
-    """The answer to a StreamPing."""
+    """The response to a `StreamPing`."""
 
     name: Name
 
 
 class Refusal(Struct, frozen=True, array_like=True, tag=4):
-    """The answer to an exchange that cannot be served, with the reason."""
+    """The error response to a stream request, with the reason."""
 
     reason: Reason
 
@@ -221,7 +226,10 @@ class KeyOperation(Enum):
 
 
 class KeyRequest(Struct, frozen=True, array_like=True, tag=5):
-    """Asks a member to change or list its keyring. The key is empty for LIST and FETCH. The generation is for USE."""
+    """Asks a member to change or list its keyring.
+
+    `key` is empty for LIST and FETCH. `generation` applies only to USE.
+    """
 
     operation: KeyOperation
     key: KeyBytes
@@ -229,7 +237,10 @@ class KeyRequest(Struct, frozen=True, array_like=True, tag=5):
 
 
 class KeyAnswer(Struct, frozen=True, array_like=True, tag=6):
-    """The fingerprints of the keys after the operation, the one in use first. For FETCH, the keys themselves."""
+    """The response to a `KeyRequest`: the key fingerprints after the operation, with the active key first.
+
+    For FETCH, it contains the keys themselves.
+    """
 
     keys: Annotated[tuple[KeyBytes, ...], Meta(max_length=MAX_KEYS_PER_ANSWER)]
     generation: Counter = 0

@@ -1,7 +1,8 @@
-"""Builds packets: first the messages to send, then news, user events and vitals, as far as there is room.
+"""Builds outgoing packets, filling their spare space with piggybacked gossip (SWIM §4.1).
 
-Every packet is built here. This implements piggybacking (SWIM §4.1), the buddy system (Lifeguard §IV-C), and the rule
-that vitals only get the room that news leave.
+Every packet is built here. It holds the explicit messages first, then as many membership updates, user events and
+vitals (members' metrics) as fit, in that order of priority. A packet to a suspect also notifies it of the suspicion
+(the buddy system, Lifeguard §IV-C).
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from membership.messages import MAX_MESSAGES_PER_PACKET, Dead, Message, Suspect
 
 
 class PacketWriter:
-    """Builds packets and appends Send effects for them. `queues` are in the order of their importance."""
+    """Builds packets and emits a `Send` effect for each. `queues` are in descending order of priority."""
 
     def __init__(
         self,
@@ -58,7 +59,7 @@ class PacketWriter:
         self._effects.append(Send(target, packet))
 
     def _accusation(self, name: str) -> Suspect | Dead | None:
-        """The claim that the receiver is suspect or dead, if this member believes so: the receiver can then refute."""
+        """Return the claim that the recipient is suspect or dead, if it is considered so, for it to refute."""
         member = self._table.get(name)
         if not self._config.buddy or member is None:
             return None

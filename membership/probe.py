@@ -1,9 +1,9 @@
-"""The failure detector (SWIM §3 and §4.3, Lifeguard §IV-A).
+"""The SWIM failure detector (SWIM §3 and §4.3, Lifeguard §IV-A).
 
-In every protocol period, this member pings one other, the target. If the ack is late, it asks k helpers to ping the
-target, and pings it over a stream too. A helper answers with an ack or a nack. Without any ack, the target becomes
-suspect at the end of the period, or earlier if all helpers answer with nacks. If helpers answer nothing at all, the
-fault is probably this member's own.
+In every protocol period, this member pings one other member, the target. If the ack is late, it asks k other members
+(helpers) to ping the target, and also pings the target over a stream. Each helper responds with an ack or a nack. If no
+ack arrives, the target becomes suspect at the end of the period, or earlier if all helpers send nacks. If the helpers
+do not respond at all, the fault is probably local.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class _Probe(msgspec.Struct):
 
 
 class _Relay(msgspec.Struct):
-    """A ping that this member sent as another member's helper."""
+    """A ping that this member sent on behalf of another member (an indirect probe)."""
 
     requester: str
     address: Address
@@ -50,7 +50,7 @@ class _Relay(msgspec.Struct):
 
 
 class FailureDetector:
-    """Probes other members, and helps others to probe. Calls `suspect` with each suspicion."""
+    """Probes other members and relays their indirect probes. Calls `suspect` for each failed probe."""
 
     def __init__(
         self,
@@ -84,7 +84,7 @@ class FailureDetector:
         self._relays: dict[int, _Relay] = {}
 
     def next_period(self, now_s: float) -> None:
-        """End the period with a verdict on its probe, and begin the next one."""
+        """Finish the current probe, suspecting its target if there was no ack, and start the next period."""
         self._conclude(now_s)
         self._start(ProbePeriod(), self._awareness.stretch(self._config.probe_interval_s))
         name = self.order.next(self._is_target)
@@ -98,14 +98,17 @@ class FailureDetector:
         self._start(DirectProbeTimeout(self._probe.sequence), self._patience_s(timeout_s))
 
     def _patience_s(self, timeout_s: float) -> float:
-        """How long to wait for a direct ack before asking helpers."""
+        """Return how long to wait for a direct ack before asking helpers."""
         usual_s = self._round_trips.usual_s
         if usual_s is None:
             return timeout_s
         return min(timeout_s, max(self._config.early_probe_share * timeout_s, self._awareness.stretch(usual_s)))
 
     def direct_overdue(self, timer: DirectProbeTimeout, now_s: float) -> None:
-        """Ask k helpers to ping the target, and ping it over a stream (SWIM §3.1; the stream as in memberlist)."""
+        """Handle a late ack: ask k helpers to ping the target (SWIM §3.1), and ping it over a stream.
+
+        The stream ping follows memberlist.
+        """
         probe = self._waiting(timer.sequence)
         if probe is None:
             return
@@ -134,12 +137,12 @@ class FailureDetector:
             )
 
     def pinged(self, ping: Ping, source: Address, sender: str) -> None:
-        """Answer a ping with an ack, if this member is its target."""
+        """Respond to a ping with an ack, if this member is its target."""
         if ping.target == self._own_name:
             self._writer.send(source, sender, Ack(ping.sequence, self._coordinates.own_packed))
 
     def asked_to_ping(self, request: PingRequest, source: Address, sender: str) -> None:
-        """Ping a target as another member's helper."""
+        """Handle a `PingRequest` by pinging its target on the requester's behalf."""
         sequence = self._next_sequence()
         self._relays[sequence] = _Relay(sender, source, request.sequence)
         self._writer.send((request.host, request.port), request.target, Ping(sequence, request.target))
@@ -147,7 +150,7 @@ class FailureDetector:
         self._start(RelayExpiry(sequence), self._config.probe_interval_s * self._config.awareness_max)
 
     def relay_overdue(self, timer: RelayNack) -> None:
-        """Send a nack to the requester, because the target has not answered in time."""
+        """Send a nack to the requester, because the target has not responded in time."""
         relay = self._relays.get(timer.sequence)
         if relay is not None:
             self._writer.send(relay.address, relay.requester, Nack(relay.sequence))
@@ -171,7 +174,7 @@ class FailureDetector:
                 self._coordinates.measured(sender, ack.coordinate, now_s - probe.sent_s)
 
     def nacked(self, nack: Nack, sender: str, now_s: float) -> None:
-        """Note that a helper got no answer from the target."""
+        """Record that a helper got no response from the target."""
         probe = self._waiting(nack.sequence)
         if probe is not None:
             probe.nacked_by.add(sender)
@@ -184,14 +187,16 @@ class FailureDetector:
             self._conclude_early(probe, now_s)
 
     def _conclude_early(self, probe: _Probe, now_s: float) -> None:
-        """Suspect the target before the period ends if every helper has sent a nack, because no new evidence can
-        come."""
+        """Suspect the target before the period ends if all helpers sent nacks, as no new evidence can arrive."""
         unanimous = 0 < probe.nacks_expected <= len(probe.nacked_by)
         if unanimous and now_s >= probe.verdict_s and self._config.early_probe_share < 1:
             self._conclude(now_s)
 
     def stream_acked(self, token: ProbeExchange) -> None:
-        """Note that the target answered over the stream. UDP may be broken, so the awareness score does not improve."""
+        """Record that the target responded over the stream.
+
+        UDP may be broken, so the local health score does not improve.
+        """
         probe = self._waiting(token.sequence)
         if probe is not None:
             probe.acked = True

@@ -1,6 +1,6 @@
-"""The Protocol of the core's random generator, which `random.Random` implements.
+"""The random generator interface that the SWIM state machine uses. `random.Random` implements it.
 
-The caller passes the generator in, so that a seed reproduces a simulation.
+The caller supplies the generator, so that a seed reproduces a simulation.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Randomness(Protocol):
-    """The part of `random.Random` that the protocol uses."""
+    """The subset of `random.Random` that the protocol uses."""
 
     def random(self) -> float: ...
     def randrange(self, start: int, /) -> int: ...

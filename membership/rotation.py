@@ -1,7 +1,8 @@
-"""Round robin in random order (SWIM §4.3).
+"""Randomised round-robin selection of probe and gossip targets (SWIM §4.3).
 
-For probes, this limits the time until a failed member is probed. For gossip, it sends the few transmissions of each
-news to different members. A new member enters at a random position, and the order is shuffled after each round.
+For probes, this bounds the time until a failed member is probed. For gossip, it spreads the few transmissions of each
+update over different members. A new member is inserted at a random position, and the order is shuffled after each
+round.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from membership.randomness import Randomness
 
 
 class Rotation:
-    """An order of names in which each occurs once in a round."""
+    """A shuffled list of member names in which each name comes up once per round."""
 
     def __init__(self, rng: Randomness) -> None:
         self._rng = rng
@@ -40,7 +41,7 @@ class Rotation:
                 self._next -= 1
 
     def next(self, wanted: Callable[[str], bool]) -> str | None:
-        """The next member for which `wanted` is true, or None."""
+        """Return the next member name for which `wanted` is true, or None."""
         for _ in range(len(self._names) + 1):
             if self._next >= len(self._names):
                 self._rng.shuffle(self._names)

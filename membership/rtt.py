@@ -1,4 +1,4 @@
-"""The round-trip times of direct probes: smoothed for each member, the usual range over all, and a histogram."""
+"""Round-trip time statistics of direct probes: per-member averages, a late-ack threshold and a histogram."""
 
 from __future__ import annotations
 
@@ -7,18 +7,20 @@ from bisect import bisect_left
 GAIN = 1 / 8
 DEVIATION_GAIN = 1 / 4
 DEVIATIONS = 4
-"""The weights of a new sample in the mean and the deviation, and the number of deviations above the mean at which a
-round trip is unusual (RFC 6298 §2)."""
+"""Number of deviations above the mean at which an ack counts as late (RFC 6298 §2).
+
+`GAIN` and `DEVIATION_GAIN` are the weights of a new sample in the mean and in the deviation.
+"""
 
 SAMPLES_BEFORE_USUAL = 8
-"""How many samples the usual range needs."""
+"""Minimum number of samples before `usual_s` is available."""
 
 BUCKETS_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0)
 """The upper bounds of the histogram. One more bucket counts longer round trips."""
 
 
 class RoundTrips:
-    """The round trips of this member's probes."""
+    """Round-trip time statistics of this member's probes."""
 
     def __init__(self) -> None:
         self._smoothed_s: dict[str, float] = {}
@@ -43,7 +45,7 @@ class RoundTrips:
             self._mean_s += GAIN * (rtt_s - self._mean_s)
 
     def get(self, name: str) -> float | None:
-        """The smoothed round trip in seconds, or None before the first sample."""
+        """Return a member's smoothed round-trip time in seconds, or None before the first sample."""
         return self._smoothed_s.get(name)
 
     @property
@@ -57,5 +59,5 @@ class RoundTrips:
         return self._mean_s + DEVIATIONS * self._deviation_s
 
     def forget(self, name: str) -> None:
-        """Drop a member that is gone."""
+        """Drop the statistics of a departed member."""
         self._smoothed_s.pop(name, None)

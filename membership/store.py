@@ -1,7 +1,7 @@
-"""Stores a member's own incarnation over restarts.
+"""Persists the local member's SWIM incarnation number across restarts.
 
-If a member returned with an incarnation that it had used before, the others would still believe the old suspicion or
-death, and would ignore its new meta, until it had refuted.
+If a member restarted with an incarnation that it had used before, the other members would still consider it suspect or
+dead, and would ignore its new metadata, until it had refuted that claim.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ log = structlog.get_logger()
 
 
 class IncarnationStore(Protocol):
-    """Stores the highest incarnation that may have been used. It is called at the start, and then about once in a
-    hundred refutations and changes of meta."""
+    """Stores the highest incarnation number that may have been used.
+
+    It is called at startup, and then about once per hundred refutations or metadata changes.
+    """
 
     def load(self) -> int:
-        """The stored number; 0 at the very first start."""
+        """Return the stored number, or 0 on the very first start."""
         ...
 
     async def save(self, upto: int) -> None:
@@ -32,7 +34,7 @@ class IncarnationStore(Protocol):
 
 
 class IncarnationSaver:
-    """Saves the latest reservation in the background."""
+    """Background task that saves the highest reserved incarnation number."""
 
     def __init__(self, store: IncarnationStore) -> None:
         self._store = store
@@ -41,13 +43,16 @@ class IncarnationSaver:
         self._changed = trio.Event()
 
     def reserve(self, upto: int) -> None:
-        """Save the number soon."""
+        """Schedule `upto` to be saved."""
         self._wanted = upto
         self._changed.set()
 
     async def flush(self) -> None:
-        """Save the latest reservation now. Only logs an error of the disk: the member can still run, and would have to
-        refute old claims after its next start."""
+        """Save the latest reservation now.
+
+        A disk error is only logged: the member can keep running, and at worst has to refute old claims after its next
+        start.
+        """
         upto = self._wanted
         if upto != self._saved:
             try:
@@ -57,7 +62,7 @@ class IncarnationSaver:
             self._saved = upto
 
     async def run(self) -> None:
-        """Save until cancelled."""
+        """Save each new reservation until cancelled."""
         while True:
             await self._changed.wait()
             self._changed = trio.Event()
@@ -87,8 +92,11 @@ class FileIncarnationStore:
         self._path = path
 
     def load(self) -> int:
-        """See `IncarnationStore`. Raises MembershipError if the file has no valid number, because incarnations that
-        begin again at 0 would be ignored by others."""
+        """Return the stored number, or 0 if the file does not exist.
+
+        Raises `MembershipError` if the file holds no valid number, because other members would ignore incarnations that
+        restart at 0.
+        """
         try:
             text = self._path.read_text(encoding="ascii")
         except FileNotFoundError:
@@ -100,7 +108,7 @@ class FileIncarnationStore:
         return int(text)
 
     async def save(self, upto: int) -> None:
-        """See `IncarnationStore`. Raises OSError."""
+        """Save the number durably. Raises `OSError`."""
         await trio.to_thread.run_sync(self._save, upto)
 
     def _save(self, upto: int) -> None:

@@ -15,13 +15,16 @@ from membership.config import SwimConfig
 
 
 def shortest_suspicion_s(config: SwimConfig, live_members: int) -> float:
-    """mult · max(1, log10 n) · probe interval, in seconds: gossip needs O(log n) rounds there and back."""
+    """Return the minimum suspicion timeout in seconds: mult · max(1, log10 n) · probe interval.
+
+    Gossip needs O(log n) rounds to reach the suspect and return its refutation.
+    """
     scale = max(1.0, math.log10(max(1, live_members)))
     return config.suspicion_mult * scale * config.probe_interval_s
 
 
 def confirmations_wanted(config: SwimConfig, live_members: int) -> int:
-    """k: the number of accusers, besides the first, that shorten the timeout to its minimum.
+    """Return k, the number of accusers besides the first that reduce the timeout to its minimum.
 
     This is `suspicion_confirmations`, or by default suspicion_mult - 2 as in memberlist. It is 0 if the cluster has
     fewer members than that besides the suspect and the first accuser, because their confirmations could never arrive.
@@ -33,7 +36,7 @@ def confirmations_wanted(config: SwimConfig, live_members: int) -> int:
 
 
 class Suspicion:
-    """A current suspicion of one incarnation of a member."""
+    """An active suspicion of one incarnation of a member, with its accusers and deadline."""
 
     def __init__(
         self, config: SwimConfig, *, incarnation: int, accuser: str, live_members: int, started_s: float
@@ -47,7 +50,7 @@ class Suspicion:
         self._max_s = self._min_s * config.suspicion_max_mult
 
     def confirm(self, accuser: str) -> bool:
-        """Count an accuser. True if it is new and shortens the timeout."""
+        """Record an accuser, and return whether it is new and shortens the timeout."""
         if accuser in self._accusers or len(self._accusers) > self._wanted:
             return False
         self._accusers.add(accuser)

@@ -1,8 +1,8 @@
-"""The pure core of one member.
+"""The I/O-free SWIM state machine of one cluster member.
 
-Only `Swim.handle` changes a member's state. It takes an input and the time, and returns the effects to perform. It
-does no I/O and reads no clock, and its random generator is passed in. So a simulation can run a thousand members on
-one event heap, exactly as they run on a network.
+All state changes go through `Swim.handle`, which takes an input and the current time, and returns the effects to
+perform. It does no I/O and reads no clock, and its random generator is injected. So a simulation can run a thousand
+members on one event heap with the same code that runs on a network.
 """
 
 from __future__ import annotations
@@ -93,23 +93,26 @@ from membership.view import View
 from membership.vitals import VitalsBoard
 
 REAP_CHECKS = 10
-"""How often within `reap_after_s` the member looks for dead members to forget."""
+"""Number of checks for reapable dead members per `reap_after_s`."""
 
 
 def check_meta(meta: bytes) -> None:
-    """Raises MetaTooLarge above 512 bytes, because the Alive with the meta must fit into a packet."""
+    """Raise `MetaTooLarge` if the metadata exceeds 512 bytes, as its `Alive` message must fit in a packet."""
     if len(meta) > MAX_META_BYTES:
         raise MetaTooLarge(f"meta has {len(meta)} bytes, at most {MAX_META_BYTES} are allowed")
 
 
 def check_vitals(data: bytes) -> None:
-    """Raises MetaTooLarge above 256 bytes, because vitals only get the room that news leave in a packet."""
+    """Raise `MetaTooLarge` if the vitals (application metrics) exceed 256 bytes.
+
+    Vitals get only the packet space that membership updates leave free.
+    """
     if len(data) > MAX_VITALS_BYTES:
         raise MetaTooLarge(f"vitals have {len(data)} bytes, at most {MAX_VITALS_BYTES} are allowed")
 
 
 def check_event(name: str, payload: bytes) -> None:
-    """Raises MetaTooLarge above 512 bytes, and CodecError for an invalid name."""
+    """Validate a user event. Raises `MetaTooLarge` above 512 bytes, and `CodecError` for an invalid name."""
     if len(payload) > MAX_EVENT_BYTES:
         raise MetaTooLarge(f"the event has {len(payload)} bytes, at most {MAX_EVENT_BYTES} are allowed")
     try:
@@ -119,7 +122,7 @@ def check_event(name: str, payload: bytes) -> None:
 
 
 class Swim:
-    """One member. All methods but `handle` only read."""
+    """The protocol state of one member. Only `handle` modifies it."""
 
     def __init__(
         self,
@@ -131,7 +134,7 @@ class Swim:
         incarnation: int,
         rng: Randomness,
     ) -> None:
-        """`incarnation` must be higher than any that a member of this name has used before."""
+        """Create the state machine. `incarnation` must exceed any that a member of this name has used before."""
         config.validate()
         check_meta(meta)
         self.config = config
@@ -176,14 +179,14 @@ class Swim:
 
     @property
     def own(self) -> Member:
-        """This member itself."""
+        """This member's own entry in the member table."""
         return self._view.own
 
     @accept_former(happening="event")
     def handle(self, event: Input, now_s: float) -> list[Effect]:
-        """Handle one input at the monotonic time `now_s`, in seconds. Returns the effects to perform, in order.
+        """Process one input at monotonic time `now_s` (seconds), and return the effects to perform, in order.
 
-        Raises MetaTooLarge for meta, vitals or a user event over their limits, without any change.
+        Raises `MetaTooLarge`, without changing any state, if metadata, vitals or a user event exceed their limit.
         """
         match event:
             case PacketReceived():
@@ -221,8 +224,10 @@ class Swim:
         return self._finish()
 
     def _start(self, now_s: float) -> None:
-        """Enter the member table and start the periodic timers, each at a random phase, so that members do not act in
-        step."""
+        """Add this member to its own table and start the periodic timers.
+
+        Each timer gets a random phase, so that members do not act in lockstep.
+        """
         self._view.enter(self._own, now_s)
         config = self.config
         for tick, interval_s in (
@@ -255,8 +260,10 @@ class Swim:
                 assert_never(message)
 
     def _accused_by(self, claim: Suspect | Dead, source: Address, sender: str, now_s: float) -> None:
-        """The sender itself believes this member suspect or dead. If that is refuted already, the sender has missed the
-        refutation, and gets it again."""
+        """Handle a claim that this member is suspect or dead, received directly from the accuser.
+
+        If the claim was already refuted, the accuser missed the refutation, so send it again.
+        """
         own = self.own
         if claim.incarnation < own.incarnation and own.is_live:
             self._writer.send(source, sender, Alive(own.name, own.address, own.port, own.incarnation, own.meta))
@@ -319,7 +326,7 @@ class Swim:
             self._detector.stream_acked(token)
 
     def _finish(self) -> list[Effect]:
-        """Update what depends on changed members, and return the collected effects."""
+        """Propagate member additions and removals to the components, and return the collected effects."""
         for effect in self._effects:
             match effect:
                 case MemberChanged(member=member, previous=None):
@@ -342,5 +349,5 @@ class Swim:
         return effects
 
     def _is_leave_spread(self) -> bool:
-        """Whether the news that this member leaves was sent often enough, or no other member is left."""
+        """Return whether the leave announcement has been gossiped often enough, or no other member is live."""
         return self.name not in self.news or not any(member.name != self.name for member in self.table.live())

@@ -1,4 +1,4 @@
-"""The driver's timers, in one heap that one task runs."""
+"""The heap of protocol timers that the `Membership` driver runs in a single task."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 from membership.timers import Timer
 
 LATE_S = 0.1
-"""A timer that is this late shows that the process was paused."""
+"""A timer that fires this late indicates that the process was paused."""
 
 
 class TimerQueue:
@@ -34,7 +34,7 @@ class TimerQueue:
         """Fire timers until cancelled.
 
         After a pause of the process, by SIGSTOP or for lack of CPU, `catch_up` is called first. It handles the packets
-        that have arrived meanwhile, because a timeout must not count if the answer is already here.
+        that have arrived meanwhile, because a timeout must not fire if the response has already arrived.
         """
         while True:
             self._earlier = trio.Event()

@@ -1,6 +1,6 @@
-"""The core's timers. The driver returns each one after its delay.
+"""Timers of the SWIM state machine. The driver delivers each one back as an input when it expires.
 
-A timer is never cancelled. It names its purpose, and is ignored if that no longer holds.
+Timers are never cancelled. Each identifies what it was set for, and is ignored if it has become obsolete.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ class ProbePeriod(Struct, frozen=True):
 
 
 class DirectProbeTimeout(Struct, frozen=True):
-    """The direct ack of this probe is late: ask helpers."""
+    """The direct ack of this probe is late: ask other members (helpers) to probe indirectly."""
 
     sequence: int
 
 
 class RelayNack(Struct, frozen=True):
-    """The target of a PingRequest has not answered yet: send a nack to the requester."""
+    """The target of a `PingRequest` has not responded yet: send a nack to the requester."""
 
     sequence: int
 
@@ -47,11 +47,11 @@ class ProbeVerdict(Struct, frozen=True):
 
 
 class GossipTick(Struct, frozen=True):
-    """Send queued news to a few members."""
+    """Gossip queued membership updates to a few members."""
 
 
 class VitalsTick(Struct, frozen=True):
-    """Send queued vitals to a few members."""
+    """Gossip queued vitals (members' metrics) to a few members."""
 
 
 class PushPullTick(Struct, frozen=True):
@@ -67,13 +67,13 @@ class ReconnectTick(Struct, frozen=True):
 
 
 class ContactRetry(Struct, frozen=True):
-    """Repeat the exchange with a dead member that has had contact with the application."""
+    """Retry the state exchange with a dead member that the application has had contact with."""
 
     name: str
 
 
 class ReapTick(Struct, frozen=True):
-    """Forget members that have long been dead or left."""
+    """Remove members that died or left long ago."""
 
 
 Timer: TypeAlias = (

@@ -1,7 +1,7 @@
-"""The Protocols for datagrams and for exchanges over streams, and a UDP transport.
+"""Network interfaces of the membership protocol (datagrams and stream requests), and a UDP transport.
 
-`memory.py` has implementations in memory for tests and simulations. The application provides the exchanges over
-streams.
+`memory.py` has in-memory implementations for tests and simulations. In production, the application implements the
+stream requests.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ less."""
 
 
 class PacketTransport(Protocol):
-    """Unreliable datagrams."""
+    """Sends and receives unreliable datagrams."""
 
     async def send(self, datagram: bytes, target: Address) -> None:
         """Send one datagram, which may get lost. Raises OSError if the network refuses it."""
         ...
 
     async def receive(self) -> tuple[bytes, Address]:
-        """The next datagram and its source."""
+        """Wait for the next datagram, and return it with its source address."""
         ...
 
     def receive_nowait(self) -> tuple[bytes, Address] | None:
-        """The next datagram if one has already arrived, or None."""
+        """Return the next datagram if one has already arrived, or None."""
         ...
 
 
@@ -40,8 +40,10 @@ class StreamExchange(Protocol):
     """Reliable, authenticated and encrypted requests between members."""
 
     async def exchange(self, name: str, kind: str, payload: bytes, *, timeout_s: float) -> bytes:
-        """Send a request to the member `name`, whose `Membership.serve_exchange` answers. Raises any exception if the
-        exchange fails."""
+        """Send a request to the member `name`, and return the response of its `Membership.serve_exchange`.
+
+        May raise any exception on failure.
+        """
         ...
 
 
@@ -54,7 +56,7 @@ def _plain(source: tuple[str, int]) -> Address:
 
 
 class UdpTransport:
-    """A UDP socket. `async with await UdpTransport.bind((host, port)) as transport: …`"""
+    """A `PacketTransport` over UDP. Use `async with await UdpTransport.bind((host, port)) as transport`."""
 
     def __init__(self, bound: socket.socket) -> None:
         self._bound = bound
@@ -63,8 +65,10 @@ class UdpTransport:
 
     @classmethod
     async def bind(cls, address: Address) -> UdpTransport:
-        """Bind an IPv4 or IPv6 address; port 0 chooses a free port. `::` means all addresses of both families. Raises
-        OSError."""
+        """Bind to an IPv4 or IPv6 address. Raises `OSError`.
+
+        Port 0 picks a free port. `::` means all addresses of both families.
+        """
         family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         unbound = socket.socket(family, socket.SOCK_DGRAM)
         try:
@@ -92,10 +96,10 @@ class UdpTransport:
             host = _MAPPED + host
         try:
             socket.inet_pton(self._bound.family, host)
-            # Without a turn of the event loop, which costs more than the datagram.
+            # Fast path: skip the event loop checkpoint, which costs more than sending the datagram.
             self._bound.sendto(datagram, (host, port))
         except OSError:
-            # Trio resolves a name, waits for room in the buffer, and raises any other error again.
+            # Slow path: trio resolves names, waits for buffer space, and raises any other error again.
             await self._socket.sendto(datagram, (host, port))
 
     async def receive(self) -> tuple[bytes, Address]:

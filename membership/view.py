@@ -1,7 +1,8 @@
-"""Applies claims about members to the member table (SWIM §4.2).
+"""Applies gossiped claims (alive, suspect, dead, left) to the member table (SWIM §4.2).
 
-A claim about another member counts if it overrides the known one by the order in `member.py`, and is then gossiped on.
-A false claim about this member is refuted by a higher incarnation, which only this member may announce.
+A claim about another member is accepted and gossiped onward if it overrides the known claim, by the precedence defined
+in `member.py`. A false claim about this member is refuted by announcing a higher incarnation number, which only this
+member may do.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from membership.suspicion import Suspicion
 from membership.timers import SuspicionTimeout
 
 INCARNATION_BLOCK = 100
-"""Incarnations are reserved on disk in blocks of this size. The next block is reserved while half of the last one is
-left, so that no refutation waits for the disk."""
+"""Number of incarnations reserved on disk at a time.
+
+The next block is reserved while half of the current one remains, so that a refutation never waits for the disk.
+"""
 
 
 class View:
-    """The rules by which the member table changes. Each `now_s` is monotonic time."""
+    """Applies state transitions to the member table. All `now_s` parameters are monotonic time."""
 
     def __init__(
         self,
@@ -71,7 +74,7 @@ class View:
                 self._hear_end(claim, MemberState.LEFT, now_s)
 
     def set_meta(self, meta: bytes, now_s: float) -> None:
-        """Announce new meta under the next incarnation."""
+        """Announce new metadata under the next incarnation."""
         self._announce(self.own.incarnation + 1, meta, now_s)
 
     def leave(self, now_s: float) -> None:
@@ -109,7 +112,7 @@ class View:
             return
         moved = claim.endpoint != known.endpoint
         if moved and known.is_live:
-            # A claim of an older incarnation is from before the member moved, and no sign of a second owner.
+            # A claim with an older incarnation predates the address change, so it is not a name conflict.
             if claim.incarnation >= known.incarnation:
                 self.report_conflict(claim.name, claim.endpoint)
         elif overrides(claim.incarnation, MemberState.ALIVE, known):
@@ -124,7 +127,7 @@ class View:
             if claim.incarnation >= own.incarnation:
                 self.report_conflict(claim.name, claim.endpoint)
         elif claim.incarnation > own.incarnation or (claim.incarnation == own.incarnation and claim.meta != own.meta):
-            # This member announced that before it lost its stored incarnation, so it needs a higher one.
+            # The claim dates from before this member lost its stored incarnation, so announce a higher one.
             self._refute(claim.incarnation, now_s)
 
     def _hear_suspect(self, claim: Suspect, now_s: float) -> None:

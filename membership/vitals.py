@@ -1,7 +1,7 @@
-"""Vitals: figures of each member, such as its load, that change often and may be slightly outdated.
+"""Gossip of vitals: per-member metrics, such as load, that change often and may be slightly stale.
 
-They have a queue of their own with one message for each member, so only the latest vitals are sent. Packets carry them
-only in the room that news leave.
+Vitals have their own queue with one message per member, so only the latest values are sent. They use only the packet
+space that membership updates leave free.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class VitalsBoard:
         self._accept(Vitals(self._own_name, epoch, self._number, data))
 
     def hear(self, vitals: Vitals) -> None:
-        """Accept newer vitals of another known member."""
+        """Store and forward another known member's vitals, if they are newer than the stored ones."""
         if vitals.name == self._own_name or self._table.get(vitals.name) is None:
             return
         known = self.newest.get(vitals.name)
@@ -40,7 +40,7 @@ class VitalsBoard:
             self._accept(vitals)
 
     def forget(self, name: str) -> None:
-        """Drop a reaped member."""
+        """Drop the vitals of a reaped member."""
         self.newest.pop(name, None)
         self.data.pop(name, None)
         self._queue.drop(name)
