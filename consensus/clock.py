@@ -1,9 +1,11 @@
-"""Cluster time. Follows the system clock, except for a while after a jump, and while other nodes contradict it.
+"""Cluster time. Follows the system clock, except after an unconfirmed jump or while other nodes disagree.
 
-Whatever prunes, expires, signs or stamps by the time reads `now_s`. Until a daemon calls `CLOCK.start`, that is the
-machine's clock, as in the command line and in tests. `hivemind.cluster.clock_watch` compares the clocks.
+A wrong system clock must not expire certificates or delete data. While the system clock is not followed, cluster time
+continues on the monotonic clock. `hivemind.cluster.clock_watch` compares the nodes' clocks.
 
-Code that deletes by age reads `expiry_s` instead, and adds the delay of `get_steps` to the retention.
+All code that prunes, expires, signs or timestamps uses `now_s`. Until a daemon calls `CLOCK.start`, that is simply the
+system clock, as in the CLI and in tests. Code that deletes data by age uses `expiry_s` instead, and adds the delay from
+`get_steps` to the retention period.
 """
 
 from __future__ import annotations
@@ -19,24 +21,26 @@ from msgspec import Struct
 from consensus.clock_steps import NO_STEPS, TOLERANCE_S, Period, Steps
 
 SETTLED_S = 300.0
-"""A clock that has jumped is followed after running evenly for so long. A shorter error therefore has no effect."""
+"""After a jump, the system clock is followed once it has run steadily for this long. Shorter errors have no effect."""
 LEAP_S = 1800.0
-"""A daemon that starts this much later than the last recorded time doubts its clock, until that is reliable."""
+"""If a daemon starts more than this long after the last recorded time, it distrusts its clock until confirmed."""
 DOUBTED_PAUSE_S = 10.0
-"""How often work that waits for the end of that doubt looks again."""
+"""Poll interval for tasks that wait for the clock to become trusted."""
 
 
 class Reading(Struct, frozen=True):
-    """The clocks of one node at one moment, in Unix seconds. Other versions read it, so fields may only be added.
+    """One node's clock values at one moment, in Unix seconds.
+
+    Other versions read this struct, so fields may only be added.
 
     Attributes:
-        machine_s, agreed_s: the time of the machine, and the time by which its daemon decides.
-        even_s: for how long the machine's clock has run without a jump, at most since the daemon's start.
-        is_confirmed: whether `agreed_s` is the time of a majority.
-        has_jumped: whether the machine's clock has jumped, and no majority has confirmed it since. Assumed for
-            older versions, which do not report it.
-        is_rejected: whether other nodes have overruled the machine's clock since its last jump.
-        periods: the known steps of cluster time, relative to `agreed_s`.
+        machine_s, agreed_s: the system time, and the cluster time that the daemon uses.
+        even_s: how long the system clock has run without a jump, at most since the daemon started.
+        is_confirmed: whether a majority of the nodes agrees with `agreed_s`.
+        has_jumped: whether the system clock has jumped and no majority has confirmed it since. Assumed true for older
+            versions, which do not report it.
+        is_rejected: whether other nodes have overruled the system clock since its last jump.
+        periods: the known jumps of cluster time, relative to `agreed_s`.
     """
 
     machine_s: float
@@ -49,21 +53,21 @@ class Reading(Struct, frozen=True):
 
     @property
     def is_followed(self) -> bool:
-        """Whether the daemon uses its machine's clock."""
+        """Whether the daemon is following its system clock."""
         return _agree(self.machine_s, self.agreed_s)
 
     @property
     def is_settled(self) -> bool:
-        """Whether the machine's clock has had no recent jump."""
+        """Whether the system clock has had no recent jump."""
         return self.even_s >= SETTLED_S or (self.is_followed and not self.has_jumped)
 
 
 class Record(Struct, frozen=True):
-    """The state of a `Clock` that survives a restart.
+    """The state of a `Clock` that is stored across restarts.
 
     Attributes:
-        last_s: cluster time, in Unix seconds.
-        rejected_s: by how much the machine's clock is ahead, if other nodes have overruled it.
+        last_s: the last cluster time, in Unix seconds.
+        rejected_s: how far the system clock is ahead, if other nodes have overruled it.
     """
 
     last_s: float
@@ -72,7 +76,7 @@ class Record(Struct, frozen=True):
 
 
 def read_steady_s() -> float:
-    """Return the seconds of a clock that nobody can set, and that goes on while the machine is suspended."""
+    """Return monotonic time in seconds, including time spent suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
@@ -81,10 +85,10 @@ def read_machine_s() -> float:
 
 
 class Clock:
-    """Follows the machine's clock while that is right, and counts on by the steady clock while it is not.
+    """Provides cluster time: follows the system clock while it is right, and the monotonic clock while it is not.
 
     Attributes:
-        is_confirmed: as in Reading.
+        is_confirmed: whether a majority of the nodes agrees with this clock.
     """
 
     def __init__(
@@ -94,31 +98,32 @@ class Clock:
         self._machine_s = machine_s
         self._steady_s = steady_s
         self._held_s: float | None = None
-        """While the machine's clock is wrong, the right time minus the steady clock."""
+        """The offset of cluster time from the monotonic clock while the system clock is wrong, and otherwise None."""
         self._seen_s: float | None = None
-        """The machine's clock minus the steady clock at the last look; None before `start`."""
+        """The offset of the system clock from the monotonic clock at the last check. None before `start`."""
         self._even_since_s = 0.0
         self._earliest_s = 0.0
         self._doubt_s: float | None = None
-        """While the time of the start is in doubt, the last recorded time minus the steady clock."""
+        """The offset of the last recorded time from the monotonic clock, while the time at startup is distrusted."""
         self._is_continuous = False
         self._has_jumped = False
         self._is_rejected = False
         self._steps = NO_STEPS
         self._unverified: Record | None = None
-        """The record that the daemon has started from, while the time since then is unknown."""
+        """The record from the previous daemon, for as long as the time elapsed since then is unknown."""
         self._is_new = False
-        """Whether this node has neither a record, nor compared its clock yet."""
+        """Whether this node has no stored record and has not compared its clock yet."""
         self._lock = threading.RLock()
 
     def start(self, earliest_s: float = 0.0, record: Record | None = None) -> None:
-        """Begin to look for jumps of the machine's clock.
+        """Start watching the system clock for jumps.
 
-        `earliest_s` is the Unix time from which the node's certificate is valid. A node with an earlier time accepts no
-        other node, and so cannot learn the right one: a jump past `earliest_s` is taken as the correction.
+        `earliest_s` is the Unix time at which the node's certificate becomes valid. A node with an earlier time accepts
+        no peers, and so cannot learn the right time. A jump past `earliest_s` is therefore accepted as a correction.
 
-        `record` is the previous daemon's. If the machine's clock is earlier, the time continues from there, as after a
-        jump. If it is much later, the difference counts as a step, unless another node has been running meanwhile.
+        `record` comes from the previous daemon. If the system clock is earlier than the record, cluster time continues
+        from the record, as after a jump. If it is much later, the difference is recorded as a jump, unless another node
+        was running in the meantime.
         """
         self._earliest_s = earliest_s
         self._even_since_s = self._steady_s()
@@ -142,7 +147,10 @@ class Clock:
                 self._steps = record.steps.add(record.last_s + LEAP_S / 2, base_s - recorded_s, self.now_s())
 
     def make_record(self) -> Record:
-        """Return the state for the next daemon. While the time is doubted, it has the time certainly reached."""
+        """Return the state to store for the next daemon.
+
+        While the clock is distrusted, the record has the latest time that has certainly been reached.
+        """
         with self._lock:
             time_s, steps = self.now_s(), self._steps
             certain_s = self.limit_s(time_s)
@@ -153,17 +161,17 @@ class Clock:
             return Record(certain_s, self.error_s if self._is_rejected else 0.0, steps)
 
     def stop(self) -> None:
-        """Be the machine's clock again."""
+        """Stop watching for jumps, and return to the plain system clock."""
         self._seen_s = self._held_s = None
         self._steps = NO_STEPS
 
     def now_s(self) -> float:
-        """Return the time in Unix seconds. Threads may call it, too."""
+        """Return cluster time in Unix seconds. Thread-safe."""
         with self._lock:
             if (seen_s := self._seen_s) is None:
                 return self._machine_s()
             before_s, machine_s, steady_s = self._steady_s(), self._machine_s(), self._steady_s()
-            # A process that was stopped between the readings has seen no jump.
+            # Skip the check if the process was paused between the readings, which would look like a jump.
             if steady_s - before_s < TOLERANCE_S / 10:
                 base_s = self._seen_s = machine_s - steady_s
                 if abs(base_s - seen_s) > TOLERANCE_S:
@@ -171,10 +179,13 @@ class Clock:
             return machine_s if self._held_s is None else self._held_s + steady_s
 
     def _handle_jump(self, former_s: float, base_s: float, steady_s: float) -> None:
-        """Keep the former time, unless the jump is a correction. Both times are relative to the steady clock."""
+        """Keep the previous time after a jump, unless the jump is a correction.
+
+        `former_s` and `base_s` are offsets from the monotonic clock.
+        """
         self._even_since_s, self._held_s, self._is_rejected = steady_s, former_s, False
         is_correction = not self.is_confirmed and former_s < self._earliest_s - steady_s <= base_s
-        # After a jump at the start, one back towards the recorded time is the correction.
+        # After a jump at startup, a jump back towards the recorded time is the correction.
         doubt_s = self._doubt_s
         is_return = doubt_s is not None and doubt_s - TOLERANCE_S <= base_s < max(former_s, doubt_s + LEAP_S)
         self._hold(base_s if is_correction or is_return else former_s)
@@ -182,32 +193,32 @@ class Clock:
 
     @property
     def steps(self) -> Steps:
-        """The known steps of cluster time."""
+        """The known jumps of cluster time."""
         return self._steps
 
     @property
     def error_s(self) -> float:
-        """By how much the machine's clock is ahead; 0 while it is followed."""
+        """How many seconds the system clock is ahead of cluster time, or 0 while it is followed."""
         self.now_s()
         return 0.0 if self._held_s is None or self._seen_s is None else self._seen_s - self._held_s
 
     @property
     def is_reliable(self) -> bool:
-        """Whether the time is good enough to sign a node's certificate, without which no other node would answer."""
+        """Whether the time is reliable enough to sign a node certificate. Peers reject one with wrong dates."""
         return self._seen_s is None or self.is_confirmed or self.read().even_s >= SETTLED_S
 
     @property
     def is_doubted(self) -> bool:
-        """Whether the clock has jumped since the previous daemon, and nothing has confirmed that yet."""
+        """Whether the clock has jumped since the previous daemon ran, and the new time is still unconfirmed."""
         return self._doubt_s is not None and self._seen_s is not None
 
     @property
     def is_trusted(self) -> bool:
-        """Whether the time is good enough to correct the stored ones."""
+        """Whether the time is reliable enough to correct stored timestamps."""
         return self.is_confirmed or (not self.error_s and (self._is_continuous or self.is_reliable))
 
     def limit_s(self, time_s: float) -> float:
-        """Return `time_s`, but at most the current time, or while that is doubted the time certainly reached."""
+        """Cap `time_s` at the current time or, while the clock is distrusted, at the time certainly reached."""
         if self._seen_s is None:
             return time_s
         doubt_s = self._doubt_s
@@ -222,9 +233,10 @@ class Clock:
             )
 
     def compare(self, others: Sequence[Reading], absent: int = 0) -> None:
-        """Take the time of the majority, or else follow the node with the most credible clock.
+        """Adopt the majority's time or, if there is no majority, the time of the node with the most credible clock.
 
-        `others` are the readings of the nodes that have responded, as of now. `absent` nodes have not responded.
+        `others` are the readings of the nodes that responded, adjusted to now. `absent` is the number of nodes that did
+        not respond.
         """
         with self._lock:
             own = self.read()
@@ -247,7 +259,7 @@ class Clock:
                 self._doubt_s = self._unverified = None
 
     def confirm(self, leader: Reading) -> bool:
-        """Return whether the leader's reading settles the comparison, so that no other node need be asked."""
+        """Return whether the leader's reading confirms this clock, so that no other node needs to be asked."""
         with self._lock:
             if is_settled := leader.is_confirmed and not self.error_s and _agree(leader.agreed_s, self.now_s()):
                 self.is_confirmed = True
@@ -255,13 +267,13 @@ class Clock:
             return is_settled
 
     def follow_machine(self) -> None:
-        """Take the machine's time, because a time service has just set it for the first time."""
+        """Adopt the system time, because a time service has just synchronised it for the first time."""
         with self._lock:
             self._set(self.read().machine_s)
             self._doubt_s, self._is_rejected = None, False
 
     def _learn_steps(self, others: Sequence[Reading]) -> None:
-        """Add the steps that other nodes know, and drop those that were only this node's start."""
+        """Merge in the jumps that other nodes know of, and drop those that were merely this node's downtime."""
         time_s, record = self.now_s(), self._unverified
         agreeing = [each for each in others if _agree(each.agreed_s, time_s)]
         if self._is_new:
@@ -277,13 +289,13 @@ class Clock:
             self._hold(base_s)
 
     def _hold(self, base_s: float) -> None:
-        """Set cluster time to `base_s` plus the steady clock, and record the step."""
+        """Set cluster time to the monotonic clock plus `base_s`, and record the jump."""
         if self._seen_s is None:
             return
         former_s, steady_s = self._seen_s if self._held_s is None else self._held_s, self._steady_s()
         if not _agree(base_s, former_s):
             self._steps = self._steps.add(former_s + steady_s, base_s - former_s, base_s + steady_s)
-        # With half of the tolerance, a clock that drifts along the limit does not change sides all the time.
+        # Use half the tolerance as hysteresis, so that a clock that drifts near the limit does not flap.
         self._held_s = None if abs(base_s - self._seen_s) <= TOLERANCE_S / 2 else base_s
 
 
@@ -293,7 +305,7 @@ def _rate(reading: Reading) -> tuple[bool, bool, float, float]:
 
 
 def _find_majority_s(readings: Sequence[Reading], absent: int) -> float | None:
-    """Return the time of most machines; None if there is no majority, or it is not credible yet."""
+    """Return the system time that most nodes agree on, or None if there is no credible majority yet."""
     group = max(([each for each in readings if _agree(each.machine_s, one.machine_s)] for one in readings), key=len)
     # Overruled clocks do not become the majority because other nodes are down.
     count = len(readings) + (absent if all(each.is_rejected for each in group) else 0)
@@ -310,25 +322,25 @@ def _agree(one_s: float, other_s: float) -> bool:
 
 
 CLOCK = Clock()
-"""The clock of this process, which runs one daemon at most."""
+"""This process's cluster clock. A process runs at most one daemon."""
 
 
 def now_s() -> float:
-    """Return the time by which to decide, in Unix seconds."""
+    """Return cluster time, in Unix seconds."""
     return CLOCK.now_s()
 
 
 def expiry_s(time_s: float) -> float:
-    """Return the time by which to delete old data: the current time `time_s`, unless the clock is doubted."""
+    """Return the time to use for deleting old data: `time_s`, or an earlier time while the clock is distrusted."""
     return CLOCK.limit_s(time_s)
 
 
 def get_steps() -> Steps:
-    """Return the known steps of cluster time, which do not count towards the age of data."""
+    """Return the known jumps of cluster time, which do not count towards the age of data."""
     return CLOCK.steps
 
 
 def touch(path: Path) -> None:
-    """Set the modification time of a file that is deleted by age to cluster time. Raises OSError."""
+    """Set a file's modification time to cluster time, for files that are deleted by age. Raises OSError."""
     time_s = now_s()
     os.utime(path, (time_s, time_s))

@@ -1,10 +1,10 @@
-"""The steps that cluster time has made, which must not count towards the age of data. Pure.
+"""Records jumps (steps) in cluster time, so that they do not count towards the age of data.
 
-After a step, nobody can tell whether the time before it or after it was right. The elapsed time is known anyway, from
-the monotonic clock. So each period between two steps is recorded with the sum of all later steps, and a timestamp from
-that period is converted to the current clock before its age is computed. Stored timestamps never change.
+After a jump, it is impossible to tell whether the time before or after it was right. But the elapsed time is known from
+the monotonic clock. Each period between two jumps is therefore recorded with the sum of all later jumps, and a
+timestamp from that period is converted to the current clock before its age is computed. Stored timestamps never change.
 
-Invariant: a timestamp that fits several periods gets the latest result, so a wrong record only delays a deletion.
+Invariant: a timestamp that fits several periods gets the latest result, so a wrong record can only delay a deletion.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 TOLERANCE_S = 10.0
-"""Clocks that are closer agree, and a smaller step of a clock is followed at once."""
+"""Clocks that differ by no more than this agree, and a smaller jump is followed immediately."""
 MAX_PERIODS = 64
 
 
 class Period(Struct, frozen=True):
-    """The range of cluster time between two steps. Adding `shift_s` converts them to today's clock."""
+    """A range of cluster time between two jumps. Adding `shift_s` converts its timestamps to the current clock."""
 
     first_s: float
     last_s: float
@@ -28,19 +28,19 @@ class Period(Struct, frozen=True):
 
 
 class Steps(Struct, frozen=True):
-    """The latest periods that a step has ended, and the Unix time `since_s` at which the current period began."""
+    """The most recent periods that ended with a clock jump, and the Unix time `since_s` when the current one began."""
 
     periods: tuple[Period, ...] = ()
     since_s: float = 0.0
 
     def add(self, last_s: float, step_s: float, now_s: float) -> Steps:
-        """Return the record after a step of `step_s` to `now_s`, which ends the current period at `last_s`."""
+        """Return the record after a jump of `step_s` seconds to `now_s`, which ends the current period at `last_s`."""
         ended = (*self.periods, Period(self.since_s, last_s, 0.0))
         shifted = tuple(Period(each.first_s, each.last_s, each.shift_s + step_s) for each in ended)
         return Steps(since_s=now_s).merge(shifted)
 
     def merge(self, others: tuple[Period, ...]) -> Steps:
-        """Return the record with the periods of another node that has the same time."""
+        """Return the record merged with the periods of another node whose clock agrees with this one."""
         periods = list(self.periods)
         for new in others:
             for index, old in enumerate(periods):
@@ -53,12 +53,12 @@ class Steps(Struct, frozen=True):
         return Steps(tuple(periods[-MAX_PERIODS:]), self.since_s)
 
     def convert_s(self, at_s: float, now_s: float) -> float:
-        """Return a timestamp as today's clock would have dated it. One that fits no period is unchanged."""
+        """Convert a timestamp to the current clock. A timestamp that fits no period is returned unchanged."""
         periods = (*self.periods, Period(self.since_s, now_s, 0.0))
         return at_s + max((each.shift_s for each in periods if each.overlaps(at_s, at_s)), default=0.0)
 
     def delay_s(self, at_s: float) -> float:
-        """Return by how much to delay a deletion whose retention began at the timestamp `at_s`."""
+        """Return how many seconds to delay a deletion whose retention period began at the timestamp `at_s`."""
         return max([0.0, *(each.shift_s for each in self.periods if each.overlaps(at_s, at_s))])
 
 

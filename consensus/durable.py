@@ -1,4 +1,7 @@
-"""Replaces a file so that a crash leaves either the old or the new one. By default, only its owner can read it."""
+"""Atomic, durable file replacement: a crash leaves either the old file or the new one.
+
+By default, only the owner can read the new file.
+"""
 
 from __future__ import annotations
 
@@ -24,16 +27,16 @@ def open_private_file(path: Path) -> AbstractContextManager[BinaryIO]:
 def open_replacement(path: Path, mode: int) -> Iterator[BinaryIO]:
     """Open a new file that durably replaces `path` at the end of the block, unless the block raises.
 
-    The file's `name` is its temporary path, for a check before the block ends.
-    Writers of one path take turns, also those of different processes. The umask applies to `mode`. Raises OSError.
+    The file's `name` is its temporary path, so it can be checked before the block ends. Concurrent writers of one path
+    are serialized, even across processes. The umask applies to `mode`. Raises OSError.
 
-    On Windows, the last writer wins, and the file has the permissions of its folder.
+    On Windows, the last writer wins, and the file inherits the permissions of its folder.
     """
     # /dev/stdout is a link, which leads to a regular file if the output is redirected.
     if path.exists() and (not path.is_file() or path.absolute().parent == Path("/dev")):
         raise OSError(errno.EINVAL, "expected a regular file", str(path))
     if sys.platform == "win32":
-        # Windows renames no open file, so no lock could last until then.
+        # Windows cannot rename an open file, so a lock could not be held until the rename.
         unfinished = path.with_name(f".{path.name}.{os.urandom(4).hex()}.unfinished")
         try:
             with open(unfinished, "xb") as file:
@@ -58,7 +61,7 @@ def open_replacement(path: Path, mode: int) -> Iterator[BinaryIO]:
 
 
 def _create_locked(path: Path, mode: int) -> BinaryIO:
-    """Create `path`, locked until it is closed. Only the holder of a file's lock may rename or remove it."""
+    """Create `path`, and lock it until it is closed. Only the holder of a file's lock may rename or remove it."""
     while True:
         try:
             file = open(path, "xb", opener=partial(os.open, mode=mode))  # noqa: SIM115 - the caller closes it
@@ -71,7 +74,7 @@ def _create_locked(path: Path, mode: int) -> BinaryIO:
 
 
 def _remove_abandoned(path: Path) -> None:
-    """Wait for the writer of `path`, and remove the file if that writer was killed."""
+    """Wait for the writer of `path` to finish, and remove the file if that writer was killed."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     except FileNotFoundError:
@@ -88,7 +91,7 @@ def _remove_abandoned(path: Path) -> None:
 
 
 def _lock(descriptor: int, path: Path) -> bool:
-    """Wait for the lock of an open file. Returns whether `path` still names that file."""
+    """Wait to lock an open file. Return whether `path` still refers to that file."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
     except OSError as error:
@@ -101,13 +104,13 @@ def _lock(descriptor: int, path: Path) -> bool:
 
 
 def write(path: Path, data: bytes) -> None:
-    """Replace `path` by a file with `data`, as `open_private_file` does. Raises OSError."""
+    """Atomically replace `path` with a file of mode 0600 that contains `data`. Raises OSError."""
     with open_private_file(path) as file:
         file.write(data)
 
 
 def sync_directory(path: Path) -> None:
-    """Make files that were created, renamed or removed in a directory durable. Raises OSError."""
+    """Fsync a directory, to make the creation, renaming or removal of its files durable. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

@@ -1,4 +1,7 @@
-"""The answers to commands. A refusal is a value and not an exception, because all nodes must agree on it."""
+"""The results of applying Raft commands to the state machine.
+
+A rejection (`Refusal`) is a value and not an exception, because all nodes must agree on it.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,18 @@ class RefusalCode(enum.StrEnum):
 
 
 class Outcome(Struct, frozen=True, kw_only=True, tag=True, omit_defaults=True):
-    """Base of all outcomes."""
+    """Base class of all command results."""
 
 
 class Done(Outcome, frozen=True):
-    """The command was applied, and its answer has no content."""
+    """The command was applied, and has no result data."""
 
 
 class Refusal(Outcome, frozen=True):
-    """The command was refused and changed nothing. `operation` is the refused command's position in a Batch, from 0."""
+    """The command was rejected and changed nothing.
+
+    `operation` is the zero-based position of the rejected command in a `Batch`.
+    """
 
     code: RefusalCode
     message: str
@@ -48,27 +54,27 @@ class Scaled(Outcome, frozen=True):
 
 
 class Recorded(Outcome, frozen=True):
-    """A deployment was recorded, and begun if the command asked for that."""
+    """A deployment was recorded, and also started if the command requested that."""
 
     deployment_id: str
     app: str
 
 
 class RunStarted(Outcome, frozen=True):
-    """A run was started. `task_ids` are its first attempts."""
+    """A job run was started. `task_ids` are the tasks of its first attempts."""
 
     run_id: str
     task_ids: list[str]
 
 
 class BackupStarted(Outcome, frozen=True):
-    """A backup was started. `number` identifies it in its schedule."""
+    """A backup was started. `number` identifies it within its schedule."""
 
     number: int
 
 
 class Batched(Outcome, frozen=True):
-    """The answers to the commands of a Batch, in order."""
+    """The results of the commands in a `Batch`, in order."""
 
     outcomes: list[Done | Deployed | Scaled | Recorded | RunStarted | BackupStarted]
 
@@ -89,5 +95,5 @@ def invalid(message: str) -> Refusal:
 
 
 def refuse_level(level: int, needed: int) -> Refusal:
-    """The refusal of a command that some nodes cannot apply yet."""
+    """Return the rejection for a command that needs a higher feature level than the cluster has."""
     return conflict(f"this needs feature level {needed}, the cluster is at {level} until all of its nodes are upgraded")

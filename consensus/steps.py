@@ -1,4 +1,4 @@
-"""Long work as a generator: the event loop runs other tasks between its steps."""
+"""Splits long computations into generator steps, so that the event loop can run other tasks between them."""
 
 from __future__ import annotations
 
@@ -12,14 +12,17 @@ _ITEMS_PER_STEP = 1000
 
 
 def split_work(items: Iterable[T], *, weight: int = 1) -> Iterator[list[T]]:
-    """`items` in lists that are each the work of one step. `weight` is the work per item, in about 3 microseconds."""
+    """Split `items` into chunks that each take one step to process.
+
+    `weight` is the work per item, in units of about 3 microseconds.
+    """
     rest, size = iter(items), max(1, _ITEMS_PER_STEP // max(1, weight))
     while piece := list(islice(rest, size)):
         yield piece
 
 
 def run_steps(steps: Steps[T]) -> T:
-    """The result, with all steps taken at once."""
+    """Run all steps without pausing, and return the result."""
     while True:
         try:
             next(steps)

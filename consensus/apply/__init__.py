@@ -1,32 +1,33 @@
-"""Applies commands to the State: pure functions `(draft, command) -> outcome`, one file per resource type.
+"""Command handlers of the state machine: pure functions `(draft, command) -> outcome`, by resource type.
 
-A function refuses a command by returning a Refusal, and the draft is then discarded. Messages of refusals, alerts,
-deployments and runs are part of the replicated state, so nodes of all versions must produce the same text: wording.py
-has the released words of refusals that were reworded.
-draft.py  the next State, under construction while one command is applied
+A `Draft` is the next cluster state under construction. A handler rejects a command by returning a `Refusal`, and the
+draft is then discarded. The messages of refusals, alerts, deployments and runs are part of the replicated state, so
+nodes of all versions must produce the same text: wording.py keeps the released text of messages that were reworded.
 
-rows.py            resource types without rules of their own
-access.py          roles, groups, and notes for the audit log
+draft.py           the next State, under construction while one command is applied
+
+rows.py            generic create, update and delete, for resource types without special rules
+access.py          roles, groups, and audit log notes
 address.py         floating addresses
 alert.py           alerts; alert_receiver.py: their receivers
 app.py             apps: deploy, scale, restart, delete
 backup.py          scheduled backups
 backup_policy.py   the backup policy, and the backups of stacks
 batch.py           atomic batches of commands
-catalog_source.py  catalog sources
-certificate.py     certificates of domains
-clock.py           schedules and timestamps that have run ahead with a wrong clock
-clone.py           the isolation of clones, and restore tests
+catalog_source.py  sources of the template catalog
+certificate.py     TLS certificates
+clock.py           corrects schedules and timestamps after a clock ran ahead
+clone.py           isolated clones of stacks, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
-cluster.py         cluster creation, and the cluster's own secrets
+cluster.py         cluster creation, and rotation of the cluster's own keys
 cluster_image.py   images stored in the cluster
 config_file.py     config files; secret.py: secrets; versions.py: their versions
-data_pins.py       the versions of secrets and configs that a revision uses
-deploy_point.py    the snapshots of a whole stack before a deploy
-deployment.py      deployments; rollout.py: what they do to the app; hook.py: their hooks
-domain.py          the observations of domains, and their pages
+data_pins.py       pins the versions of secrets and configs that a revision uses
+deploy_point.py    snapshots of a whole stack before a deploy
+deployment.py      deployments; rollout.py: their effects on the app; hook.py: their hooks
+domain.py          health observations of domains, and their pages
 unserved_domains.py  the alert about a stack's saved domains that nothing serves
-encryption.py      encryption of the overlay
+encryption.py      encryption of the overlay network
 global_app.py      apps with a replica on each node
 http_route.py      domains and paths of apps
 image_scan.py      results of image scans; image_update.py: new images of apps
@@ -35,44 +36,44 @@ job.py             jobs; run.py: their runs
 join_token.py      join tokens
 login_provider.py  OpenID Connect providers, and the groups and tenants of their users
 move.py            moves of running replicas
-namespace.py       keeps objects of different namespaces apart
-naming.py          turns the names in a command into keys of rows
+namespace.py       isolation between the objects of different namespaces
+naming.py          resolves the names in a command to row keys
 network_policy.py  network policies
-node.py            nodes; subnets.py: their part of the overlay's range
-operation.py       operations without another row, and the start of those that have waited
-released_conflicts.py  the checks that older feature levels use instead of the table of conflicts
-origin.py          the conditions of a user's command, its idempotency key and its audit note
-ownership.py       the owners of objects, from their creation and when a user leaves
-destinations.py    who has changed where an owned object sends data
+node.py            nodes; subnets.py: their subnets in the overlay network
+operation.py       long operations that have no other row, and starting queued operations
+released_conflicts.py  the conflict checks of older feature levels, before the operation conflict table
+origin.py          the preconditions, idempotency key and audit note of a user's command
+ownership.py       assigns owners to objects on creation and when a user leaves
+destinations.py    records who changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
-restore.py         the restores of stacks; restore_swap.py: the entry that replaces their objects and data
-stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
-stack_state.py     the current deploy of a stack; git_commit.py: the commit that it reports
-stack_objects.py   the members of a stack, as they are and as one version
-stack_rendering.py  the source of a stack, and the rendered spec that each service has
-manual_changes.py  how the running specs differ from these; edited_contents.py: likewise its secrets and config files
+restore.py         restores of stacks; restore_swap.py: the step that replaces their objects and data
+stack.py           checkpoints of stacks; stack_deploy.py: their deploys
+stack_state.py     a stack's current deploy; git_commit.py: the commit that it reports
+stack_objects.py   the objects that belong to a stack, and versioned copies of them
+stack_rendering.py  a stack's source, and the rendered spec of each service
+manual_changes.py  drift between running and rendered specs; edited_contents.py: drift of secrets and config files
 stack_migrations.py  the migrations of a deploy, and their results
-superseded_migrations.py  cancels the pending migrations that a newer deploy does not have
-stack_upgrade.py   derives the rows of stacks from those of feature level 6
-adoption.py        the adoption of a compose project by a deploy; adopted_volumes.py: its volumes
+superseded_migrations.py  cancels pending migrations that a newer deploy does not have
+stack_upgrade.py   migrates stack rows from feature level 6
+adoption.py        takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
 stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
 response.py        the stored responses of requests with an Idempotency-Key
-security_policy.py  security policies, and the images that they refuse
+security_policy.py  security policies, and the images that they reject
 service.py         services and their virtual addresses
-setting.py         settings of the whole cluster
-task.py            tasks; slots.py: their places in an app
+setting.py         cluster-wide settings
+task.py            tasks; slots.py: their replica slots in an app
 tenant.py          tenants and their quotas
-update_snapshot.py the snapshots of volumes before updates
+update_snapshot.py snapshots of volumes before updates
 second_factor.py   two-factor authentication
 user.py            users, API keys and revoked tokens
-volume.py          volumes; anonymous_volume.py: those that no spec names
-data_transfer.py   transfers of a replica's own files into new volumes
-volume_data.py     other data for volumes; copy_record.py: the records of their copies
-volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
-database.py        databases and the streams of their WAL; database_data.py: their restores and major upgrades
+volume.py          volumes; anonymous_volume.py: anonymous volumes
+data_transfer.py   copies files from a replica's container into new volumes
+volume_data.py     replaces a volume's data; copy_record.py: tracks the copies of that data
+volume_group.py    replicated volumes; volume_writer.py: their handovers and failovers
+database.py        databases and their WAL streams; database_data.py: their restores and major upgrades
 wording.py         the wording of refusals and stored alerts at each feature level
 """
 
@@ -438,13 +439,13 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DeleteCertificate: certificate.delete,
     commands.Batch: lambda draft, command: batch.apply(draft, command, apply_command),
 }
-"""Commands with rules of their own."""
+"""The handler of each command that has its own logic."""
 _ROWS: dict[type, Callable[[Draft, Any], AnyOutcome]] = {
     CreateRow: rows.create,
     UpdateRow: rows.update,
     DeleteRow: rows.delete,
 }
-"""Commands that write one row and nothing else need no entry in _APPLY."""
+"""Generic handlers for commands that only write one row. Such commands need no entry in `_APPLY`."""
 
 
 def apply_command(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
@@ -454,13 +455,13 @@ def apply_command(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
 
 
 def apply_resolved(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
-    """As `apply_command`, for a command whose names are keys already (see `naming`)."""
+    """Like `apply_command`, for a command whose names are already resolved to keys (see `naming`)."""
     return apply_function(type(command))(draft, command)
 
 
 @cache
 def apply_function(command: type[commands.Command]) -> Callable[[Draft, Any], AnyOutcome]:
-    """The function for commands of this type. Raises LookupError if there is none."""
+    """Return the handler for a command type. Raises `LookupError` if there is none."""
     for kind in command.__mro__:
         if (function := _APPLY.get(kind) or _ROWS.get(kind)) is not None:
             return function

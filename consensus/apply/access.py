@@ -1,4 +1,4 @@
-"""Custom roles, groups and notes for the audit log."""
+"""Applies access control commands: custom roles, groups, and notes for the audit log."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BUILT_IN = frozenset(role.value for role in Role)
 
 
 def unknown_role(state: State, names: Iterable[str]) -> Refusal | None:
-    """A refusal if one of the roles does not exist."""
+    """Return a refusal if any of the roles does not exist, and otherwise None."""
     for name in names:
         if name not in BUILT_IN and name not in state.roles:
             return invalid(f"there is no role {name!r}")
@@ -93,7 +93,8 @@ def delete_group(draft: Draft, command: DeleteGroup) -> AnyOutcome:
     if command.name not in draft.state.groups:
         return not_found("group", command.name)
     draft.delete(Group, command.name)
-    # A later group of this name may have other roles, and must not get the people of a provider.
+    # Remove login provider mappings to this group: a later group of the same name may have other roles, and must not
+    # inherit the provider's users.
     for _, provider in sorted(draft.state.login_providers.items()):
         mappings = [replace(each, group="") if each.group == command.name else each for each in provider.mappings]
         if mappings != provider.mappings:
@@ -119,7 +120,7 @@ def record(draft: Draft, command: RecordAccess) -> AnyOutcome:
 
 
 def mark_audit_export(draft: Draft, command: MarkAuditExport) -> AnyOutcome:
-    """Store the mark, unless it is the late command of an earlier leader."""
+    """Record how far the audit log has been exported, ignoring a late command from a previous leader."""
     known = draft.state.export_marks.get(command.mark.name)
     if known is None or known.number < command.mark.number:
         draft.put(command.mark)

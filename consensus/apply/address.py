@@ -1,4 +1,4 @@
-"""Floating addresses."""
+"""Applies commands for floating IP addresses, which move between nodes by VRRP or a cloud provider."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ def create(draft: Draft, command: CreateAddress) -> AnyOutcome:
 
 
 def _choose_router_id(state: State, address: str) -> int | None:
-    """Return a free id, if possible the address's last byte, which others on the same LAN are unlikely to have."""
+    """Return a free VRRP router id, or None if all are taken.
+
+    Prefers the address's last byte, which other routers on the same LAN are unlikely to use.
+    """
     taken = {row.router_id for row in state.addresses.values()}
     first = ipaddress.ip_address(address).packed[-1] or 1
     ids = (*range(first, MOST_ROUTER_ID + 1), *range(1, first))
@@ -84,6 +87,9 @@ def forget_node(draft: Draft, node_id: str) -> None:
 
 
 def suspend_all(draft: Draft) -> None:
-    """Keep a cluster that is restored from a backup from taking the addresses of the original, which may still run."""
+    """Suspend all floating addresses after the cluster is restored from a backup.
+
+    This keeps it from taking the addresses of the original cluster, which may still be running.
+    """
     for _, row in sorted(draft.state.addresses.items()):
         draft.put(replace(row, suspended=True))

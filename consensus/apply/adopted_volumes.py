@@ -1,4 +1,7 @@
-"""The volumes that get the data of an adopted compose project."""
+"""Assigns volume data and hostnames when a stack deploy adopts (takes over) a running Compose project.
+
+The project's node copies the project's data. These functions name those copies, and bind them to the stack's volumes.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ from consensus.store.state import State
 
 
 def name_copies(draft: Draft, row: StackDeploy, adoption: Adoption) -> Adoption:
-    """Decide which copies are in the storage pool, as if the apps existed already. A later move would restart them."""
+    """Choose the engine volume name for each copy, including whether it belongs in the storage pool.
+
+    This is decided as if the apps already existed, because moving the data later would restart them.
+    """
 
     def find_key(name: str) -> str:
         return find_volume_key(draft.state, row.stack, name)
@@ -48,7 +54,7 @@ def name_copies(draft: Draft, row: StackDeploy, adoption: Adoption) -> Adoption:
 
 
 def explain_unbindable(state: State, stack: str, adoption: Adoption) -> str:
-    """Return why a volume cannot get its copy; "" if all can."""
+    """Return why a volume cannot be bound to its copied data, or "" if all volumes can."""
     for each in adoption.volumes:
         volume = find_row(state, "volumes", stack, each.name)
         if volume is None or volume.type != "local" or volume.snapshot:
@@ -59,7 +65,7 @@ def explain_unbindable(state: State, stack: str, adoption: Adoption) -> str:
 
 
 def bind(draft: Draft, stack: str, adoption: Adoption) -> None:
-    """Give the volumes their copies. The data that they had is retained until a user deletes it."""
+    """Switch the volumes to their copied data. Their previous data is retained until a user deletes it."""
     undo = Undo(cause="the adoption of its compose project", index=draft.index, expires=False)
     for each in adoption.volumes:
         volume = find_row(draft.state, "volumes", stack, each.name)
@@ -67,14 +73,17 @@ def bind(draft: Draft, stack: str, adoption: Adoption) -> None:
 
 
 def discard_copies(draft: Draft, stack: str, adoption: Adoption) -> None:
-    """Let the node remove the incomplete copies. No container has mounted them, and the project has their data."""
+    """Mark the incomplete copies for deletion by their node.
+
+    This is safe: no container has mounted them, and the Compose project still has the data.
+    """
     for each in adoption.volumes:
         key = find_volume_key(draft.state, stack, each.name)
         copy_record.discard_staged(draft, key, stack, adoption.node_id, each.engine_name)
 
 
 def assign_anonymous(draft: Draft, stack: str, adoption: Adoption) -> None:
-    """Give the slots of the new apps their anonymous volumes, before any replica can claim an empty one."""
+    """Assign the copied anonymous volumes to the new apps' replica slots, before a replica claims an empty one."""
     for each in adoption.volumes:
         app = None if each.owner is None else find_row(draft.state, "apps", stack, each.owner.app)
         if each.owner is None or app is None:
@@ -88,7 +97,7 @@ def assign_anonymous(draft: Draft, stack: str, adoption: Adoption) -> None:
 
 
 def assign_hostnames(draft: Draft, stack: str, adoption: Adoption) -> None:
-    """Let the replicas with data keep the hostnames of the project's containers."""
+    """Give the stateful replicas the hostnames of the Compose containers that they replace."""
     for each in adoption.hostnames:
         if (app := find_row(draft.state, "apps", stack, each.app)) is not None:
             key = _make_slot_key(adoption, app, each.slot)

@@ -1,4 +1,8 @@
-"""The steps that the node of a compose project reports while a deploy adopts it."""
+"""Applies the stages of an adoption: the takeover of a running Compose project by a stack deploy.
+
+The project's node reports each stage: copying the data, stopping the project, and binding the volumes. A failed
+adoption is aborted and reverted.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ def report_progress(draft: Draft, command: ReportAdoptionProgress) -> AnyOutcome
     if (found := _find_copying(draft, command.deploy)) is None:
         return conflict(_CHANGED)
     row, adoption = found
-    # The version stays, so that progress does not make a cancellation fail.
+    # Do not bump the deploy's version, or progress reports would make a concurrent cancellation fail.
     adoption = replace(adoption, copied_bytes=command.copied_bytes, total_bytes=command.total_bytes)
     draft.put(replace(row, adoption=adoption))
     return Done()

@@ -1,4 +1,7 @@
-"""Alerts. Raising an alert again only updates its message, and keeps who acknowledged it."""
+"""Applies commands that raise, acknowledge and resolve alerts.
+
+Raising an existing alert again only updates its message, and keeps its acknowledgement.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ def resolve(draft: Draft, command: ResolveAlert) -> AnyOutcome:
 
 
 def raise_kind(draft: Draft, kind: AlertKind, subject: str, severity: Severity, resource: str, message: str) -> None:
-    """Raise the alert of `kind` about `subject`, as a part of another command."""
+    """Raise the alert of `kind` about `subject`, as a side effect of another command."""
     raised = Alert(
         id=kind.id_of(subject),
         severity=severity,
@@ -56,13 +59,13 @@ def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
     alert = draft.state.alerts.get(command.alert_id)
     if alert is None:
         return not_found("alert", command.alert_id)
-    # During an upgrade, only the ID of this alert names its kind.
+    # During an upgrade, this alert's kind is recorded only in its id.
     is_clone = (
         alert.topic[0] is AlertKind.NODE_CLONED
         and draft.state.feature_level >= ALERT_KINDS_SINCE[AlertKind.NODE_CLONED]
     )
     if is_clone or alert.kind in (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP, AlertKind.OUT_OF_MEMORY):
-        # It tells of an event, so nothing else could end it.
+        # These alerts report a past event, so acknowledging them is the only way to resolve them.
         return resolve(draft, ResolveAlert(alert.id))
     draft.put(replace(alert, acknowledged_by=command.username, acknowledged_at_s=draft.time_s))
     return Done()

@@ -1,4 +1,4 @@
-"""Receivers of alerts, and silences."""
+"""Applies commands for alert receivers (notification destinations) and for silences."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def record(draft: Draft, command: RecordSentAlerts) -> AnyOutcome:
 
 
 def create_silence(draft: Draft, command: CreateSilence) -> AnyOutcome:
-    """Also forgets the silences that have ended."""
+    """Create a silence, and delete the silences that have expired."""
     for silence in sorted(draft.state.silences.values(), key=lambda silence: silence.name):
         if parse_deadline(silence.until) <= draft.time_s:
             draft.delete(Silence, silence.name)

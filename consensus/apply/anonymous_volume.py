@@ -1,4 +1,8 @@
-"""Anonymous volumes: nodes claim them for new containers, and adopt those of existing ones. None is deleted here."""
+"""Applies the commands by which nodes claim and adopt the anonymous volumes of replicas.
+
+A node *claims* volumes for a new container, reusing those of its replica slot. It *adopts* the engine volumes of an
+existing container by copying them into managed volumes. Nothing here deletes a volume.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind,
 from consensus.store.names import make_key
 
 _LONGEST_PREFIX = 44
-"""With the slot and the random part, the name of a volume stays within 63 characters."""
+"""Maximum length of a volume name's prefix, so that with the slot and random suffix it fits 63 characters."""
 
 
 def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
@@ -46,7 +50,7 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     if not task.wanted or task.app not in draft.state.apps:
         return conflict(f"container {task.id} is no longer wanted")
     slot = find_slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
-    # The task's own volumes come last: they stay its own, whatever has happened to the slot since.
+    # The task's own volumes come last, so that they win over any later change to the slot.
     known = {mount.place: mount for mount in (*slot.unused, *slot.used, *list_anonymous_mounts(draft.state, task))}
     found: list[AnonymousMount] = []
     left_behind: list[str] = []
@@ -60,7 +64,8 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
         else:
             found.append(mount)
     volumes = [draft.state.volumes[mount.volume] for mount in found]
-    # A move that has stopped the other users of a volume would wait for this one's end.
+    # Retire the task if a volume is moving: the move has stopped the volume's other users, and would wait for this one
+    # to end.
     is_moving = any((group := find_group(draft.state, each.name)) and group.is_stopping for each in volumes)
     if is_moving or any(volume.is_bound and volume.node_id not in (None, task.node_id) for volume in volumes):
         _put_slot(draft, task, _with_used(slot, found))
@@ -68,7 +73,7 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
         return Done()
     for volume in volumes:
         if volume.type == "local" and volume.node_id is None:
-            # A user has created it again, under the name of one that was deleted.
+            # A user has recreated a deleted volume under the same name.
             bind_empty(draft, volume, task)
     missing = [path for path in command.paths if path not in {mount.path for mount in found}]
     mounts = [*found, *(_create(draft, task, command.container, path) for path in missing)]
@@ -77,16 +82,17 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     _put_slot(draft, task, _with_used(slot, mounts), left_behind)
     _put_task_mounts(draft, task, mounts)
     for mount in mounts:
-        # Only now is it known with which other volumes a new one is mounted.
+        # Only now is it known which other volumes a new volume is mounted with, which affects where it is stored.
         copy_record.correct_place(draft, mount.volume, command.node_id)
     return Done()
 
 
 def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
-    """Each source gets a new volume, so that no copy ever overwrites data.
+    """Register the engine volumes of an existing container, to be copied into managed anonymous volumes.
 
-    The new volume becomes that of the slot, unless the slot has one and the task is on its way out. A successor that
-    has started with an empty volume in the moment before is replaced.
+    Each source gets a new volume, so that a copy never overwrites data. The new volume becomes the slot's, unless the
+    slot already has one and the task is being removed or is on standby. A successor that has just started with an empty
+    volume is replaced.
     """
     task = _task_on(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):
@@ -142,7 +148,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
     name = make_key(map_namespaces(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
     labels = {APP_LABEL: app, PATH_LABEL: path}
     if STACK_LABEL in spec.labels:
-        # So that `stack rm --volumes` deletes it.
+        # Inherit the stack label, so that `stack rm --volumes` deletes the volume.
         labels[STACK_LABEL] = spec.labels[STACK_LABEL]
     volume = Volume(name=name, namespace=namespace, labels=labels, created_at_s=draft.time_s, node_id=task.node_id)
     created = create_volume(draft, CreateVolume(volume), per_node=bool(task.bound_to))
@@ -151,7 +157,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
 
 
 def _with_used(slot: SlotVolumes, mounts: Sequence[AnonymousMount]) -> SlotVolumes:
-    """`slot` with `mounts` in use, instead of whatever it had at their places."""
+    """Return `slot` with `mounts` in use, replacing any mounts at the same container paths."""
     places = {mount.place for mount in mounts}
     used = [*(mount for mount in slot.used if mount.place not in places), *mounts]
     unused = tuple(mount for mount in slot.unused if mount.place not in places)

@@ -1,4 +1,4 @@
-"""Apps: deploy, scale, stop, start, restart, delete."""
+"""Applies the commands that deploy, scale, stop, start, restart and delete apps."""
 
 from __future__ import annotations
 
@@ -42,8 +42,10 @@ from consensus.queries.stop_order import has_dependents
 from consensus.store.anonymous_volumes import list_slots_with_data
 
 TASKS_AT_ONCE = 500
-"""How many replicas one command creates or removes, because applying it must not block the loop for more than 20 ms.
-The leader handles the rest (`hivemind.orchestrator.replicas`)."""
+"""Maximum number of replicas that one command creates or removes, to block the event loop for under 20 ms.
+
+The leader handles the rest later (`hivemind.orchestrator.replicas`).
+"""
 
 
 def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
@@ -118,7 +120,7 @@ def dependency_cycle(draft: Draft, spec: AppSpec) -> Refusal | None:
 
 
 def unknown_priority(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
-    """A refusal if the class does not exist, or if the user may not stop replicas of other namespaces by it."""
+    """Return a refusal if the spec's priority class does not exist, or if the user may not use it."""
     known = draft.state.map_priority_classes()
     if spec.priority_class is None:
         return None
@@ -128,7 +130,10 @@ def unknown_priority(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
 
 
 def _preempts_others(draft: Draft, spec: WorkloadSpec, wanted: PriorityClass) -> Refusal | None:
-    """Tenants only preempt replicas of their own, so their users may use every class."""
+    """Return a refusal if a namespace-limited user chooses a class that could preempt other namespaces.
+
+    Tenants preempt only their own replicas, so their users may use every class.
+    """
     if draft.reach is None or wanted.value <= BUILT_IN[DEFAULT].value or draft.state.find_tenant(spec.namespace):
         return None
     before = draft.state.apps.get(spec.name) or draft.state.jobs.get(spec.name)
@@ -139,8 +144,9 @@ def _preempts_others(draft: Draft, spec: WorkloadSpec, wanted: PriorityClass) ->
 
 
 def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
-    """Refuse a published port that another app or service has, and a port that replicas would take on their nodes
-    although it is published there.
+    """Return a refusal if the spec's host ports collide with ports that are already published.
+
+    This covers both the ports that it publishes and those that its replicas bind through host networking.
     """
     contested = draft.state.find_contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
     for bound in sorted(HostPort(*key) for key in contested):
@@ -185,7 +191,10 @@ def not_scalable(app: App) -> Refusal | None:
 
 
 def out_of_bounds(app: App, replicas: int) -> Refusal | None:
-    """Refuse a number that `autoscale` does not allow, or with which two replicas would write to an unshared volume."""
+    """Return a refusal if the replica count is outside the `autoscale` bounds, or the app allows one replica.
+
+    A database, and an app that writes to an unshared volume, allow only one replica.
+    """
     if app.spec.database is not None and replicas > 1:
         return conflict(f"replicas: expected 1 at most, got {replicas}: app {app.name!r} is a database")
     own = {mount.name for mount in app.spec.all_volumes if mount.per_replica}
@@ -206,7 +215,7 @@ def out_of_bounds(app: App, replicas: int) -> Refusal | None:
 
 
 def _by_autoscale(draft: Draft, app: App, command: ScaleApp) -> App | Refusal:
-    """`app` with a record of the scaling. A decision about an older state is refused."""
+    """Return `app` with the autoscaler's decision recorded, or a refusal if that decision is stale."""
     autoscale, previous = app.spec.autoscale, app.spec.replicas
     if autoscale is None or previous != command.previous or autoscale.within(command.replicas) != command.replicas:
         return conflict(f"app {app.name!r} has changed meanwhile")
@@ -215,7 +224,7 @@ def _by_autoscale(draft: Draft, app: App, command: ScaleApp) -> App | Refusal:
 
 
 def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOutcome:
-    """Set the number of replicas. With `by_leader`, the leader creates and removes them later."""
+    """Set an app's replica count. If `by_leader` is true, leave creating and removing replicas to the leader."""
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
@@ -250,7 +259,7 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     with_data, lacking = list_slots_with_data(draft.state, app.name), max(0, command.replicas - len(slots))
     free = free_slots(taken, lacking, with_data)
     if with_data:
-        # Another slot would have other data, so a slot that is still taken is left to the leader.
+        # A different slot would have different data, so leave occupied slots for the leader to fill later.
         free = [slot for slot in free_slots(slots, lacking, with_data) if slot not in taken]
     created = [mint_task(draft, app, slot).id for slot in free]
     removed = surplus(draft.state, slots, command.replicas)
@@ -268,17 +277,18 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
 def stop(draft: Draft, command: StopApp) -> AnyOutcome:
     app = draft.state.apps.get(command.name)
     if app is None or not app.spec.is_global:
-        # The same entry may go on to stop the dependents, and those end first (`hivemind.orchestrator.held_stops`).
+        # The same entry may also stop this app's dependents, which must stop first
+        # (`hivemind.orchestrator.held_stops`).
         may_wait = app is not None and has_dependents(draft.state, app.spec)
         return scale(draft, ScaleApp(name=command.name, replicas=0), by_leader=may_wait)
-    # The leader then takes it off its nodes.
+    # For a global app, only record the stop. The leader then removes it from its nodes.
     draft.put(StoppedApp(app=app.name, replicas=app.spec.replicas))
     draft.put_app(replace(app, updated_at_s=draft.time_s))
     return Scaled(name=app.name, previous_replicas=app.spec.replicas, new_replicas=0, created=[], removed=[])
 
 
 def start(draft: Draft, command: StartApp) -> AnyOutcome:
-    """Bring back the replicas of a stopped app. Otherwise remove those that have ended, which the leader replaces."""
+    """Start a stopped app. For a running app, remove its exited replicas, so that the leader replaces them."""
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
@@ -289,7 +299,7 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
         draft.delete(StoppedApp, app.name)
         draft.put_app(replace(app, updated_at_s=draft.time_s))
     elif app.spec.replicas and returns_to_stop(draft.state, app):
-        # The rollback has yet to stop this app, and the others that start now may depend on it.
+        # A rollback is about to stop this app, but other apps that start now may depend on it.
         draft.put_app(app := replace(app, updated_at_s=draft.time_s))
         scale_deployment(draft, app, app.spec.replicas)
     ended = list_ended_replicas(draft.state, app)
@@ -319,11 +329,11 @@ def _emit_scaled(draft: Draft, app: App, previous: int, reason: str) -> None:
 
 
 def restart(draft: Draft, command: RestartApp) -> AnyOutcome:
-    """Make the replicas outdated. The leader then replaces them one by one."""
+    """Mark all replicas as outdated, so that the leader replaces them one by one."""
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
-    # The image may have changed since a node found its architecture.
+    # Clear the known architectures: the image may have changed since a node detected them.
     app = replace(app, generation=app.generation + 1, updated_at_s=draft.time_s, architectures={})
     draft.put_app(record_followed(draft.state, app))
     return Done()

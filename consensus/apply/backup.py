@@ -1,4 +1,7 @@
-"""Backup schedules and their backups. A volume has at most one running backup."""
+"""Applies commands for volume backup schedules, and for the backups and verifications that they run.
+
+A volume has at most one backup in progress.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +72,7 @@ def update(draft: Draft, command: UpdateBackupSchedule) -> AnyOutcome:
     changed = replace(known, spec=spec, updated_at_s=draft.time_s)
     before = known.spec
     if (spec.schedule, spec.time_zone, spec.suspended) != (before.schedule, before.time_zone, before.suspended):
-        # Due times of the new schedule before this change must not start backups.
+        # Do not start backups for times at which the new schedule would have been due before this change.
         changed = replace(changed, scheduled_until_s=draft.time_s, skipped="")
     if spec.verify_schedule not in (None, before.verify_schedule):
         changed = replace(changed, verified_until_s=draft.time_s)
@@ -98,7 +101,7 @@ def _forget(draft: Draft, name: str) -> None:
 
 
 def explain_absence(state: State, schedule: BackupSchedule) -> str:
-    """Return why no node can work for the schedule now; "" if the volume's node can."""
+    """Return why no node can run the schedule's backups now, or "" if the volume's node can."""
     name = schedule.spec.volume
     volume = state.volumes[name]
     if volume.node_id is None:
@@ -110,7 +113,7 @@ def explain_absence(state: State, schedule: BackupSchedule) -> str:
 
 
 def obstacle(state: State, schedule: BackupSchedule) -> str:
-    """Why a backup cannot begin now; "" if it can."""
+    """Return why a backup cannot start now, or "" if it can."""
     if state.is_rehearsal:
         return f"backups are suspended: {REHEARSAL}"
     if absence := explain_absence(state, schedule):
@@ -130,7 +133,7 @@ def trigger(draft: Draft, command: TriggerBackup) -> AnyOutcome:
 
 
 def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
-    """Begin or skip a backup. A due time that has been handled already, such as by a previous leader, is ignored."""
+    """Start or skip a scheduled backup. Ignore a due time that was already handled, as by a previous leader."""
     schedule = draft.state.backup_schedules.get(command.name)
     if schedule is None:
         return not_found("backup schedule", command.name)
@@ -199,7 +202,7 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
 
 
 def interrupt(draft: Draft, volume: str, reason: str) -> None:
-    """Fail the running backup of files that are about to be overwritten. The leader repeats it."""
+    """Fail any file backup in progress on a volume that is about to be overwritten. The leader retries it."""
     for schedule in draft.state.list_backup_schedules(volume):
         if schedule.running is not None and schedule.spec.dump is None:
             end(draft, EndBackup(name=schedule.name, number=schedule.running.number, error=reason))

@@ -1,4 +1,7 @@
-"""The backup policy, and the backups of stacks. A stack has at most one running backup."""
+"""Applies commands for the cluster-wide backup policy, and for the stack backups that it runs.
+
+A stack has at most one backup in progress.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +46,7 @@ def set_policy(draft: Draft, command: commands.SetBackupPolicy) -> AnyOutcome:
     known = draft.state.backup_policy
     if known is not None and known.repository_id == command.repository_id:
         draft.put(replace(known, access=command.access, settings=command.settings))
-        # The location may be an outdated copy of the repository.
+        # Invalidate earlier checks, because the new location may hold an outdated copy of the repository.
         for _, row in sorted(draft.state.stack_backups.items()):
             if row.last_check is not None:
                 draft.put(replace(row, last_check=replace(row.last_check, error=_REOPENED)))
@@ -78,7 +81,8 @@ def _forget_results(draft: Draft) -> None:
     for stack, row in sorted(draft.state.stack_backups.items()):
         new = StackBackup(stack=stack, settings=row.settings, next_number=row.next_number, included_by=row.included_by)
         if draft.state.feature_level >= RECORDED_FAILURES:
-            # This cancels a running backup, whose remains must not become orphans if the repository is used again.
+            # This cancels any backup in progress. Record it, so that its leftover data does not count as orphaned if
+            # the repository is used again.
             new = replace(new, unstored=(*row.unstored, *([row.running.point] if row.running else ())))
         draft.put(new)
         alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
@@ -87,7 +91,7 @@ def _forget_results(draft: Draft) -> None:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """Drop the work of the cluster from whose state a new one is restored."""
+    """After a cluster restore, drop the original cluster's running and requested backups, and its checks."""
     for _, row in sorted(draft.state.stack_backups.items()):
         draft.put(replace(row, running=None, is_requested=False, last_check=None))
         _update_check_alerts(draft, row.stack)
@@ -134,7 +138,7 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
         return conflict(f"backup {command.point} of stack {stack} is not running")
     result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
     if draft.state.feature_level >= RECORDED_FAILURES:
-        # During an outage of the store, only the first failures and the latest ones can have left data.
+        # Bound the list: during a storage outage, only the first and the latest failures can have left data.
         earlier = (*row.unstored[:_KEPT_FAILURES], *row.unstored[_KEPT_FAILURES:][-_KEPT_FAILURES:])
         row = replace(row, unstored=() if report.is_stored else (*earlier, result.point))
     if not report.error:
@@ -198,7 +202,7 @@ def record_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcom
 
 
 def _store_check(draft: Draft, stack: str, report: CheckReport | None) -> None:
-    """Store a new report, if any. The last good backup and the alerts change with it, so they never disagree."""
+    """Store a repository check's report, if any, and update the last good backup and the alerts to match it."""
     if report is not None:
         row = get_stack_backup(draft.state, stack)
         draft.put(replace(row, last_check=BackupCheck(report=report, checked_at_s=draft.time_s)))

@@ -1,4 +1,7 @@
-"""Batches: each command sees the changes of those before it, and one refusal discards all changes."""
+"""Applies a batch of commands atomically.
+
+Each command sees the changes of the commands before it, and one refusal discards all changes.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def apply(draft: Draft, command: Batch, apply_command: Apply) -> AnyOutcome:
 
 
 def apply_in_steps(draft: Draft, command: Batch, apply_command: Apply) -> Steps[AnyOutcome]:
-    """A step for each command: hundreds of them take longer than the event loop may be held."""
+    """Apply a batch, yielding after each command, because hundreds would block the event loop for too long."""
     outcomes = []
     for number, part in enumerate(command.commands):
         outcome = invalid("batches do not nest") if isinstance(part, Batch) else apply_command(draft, part)

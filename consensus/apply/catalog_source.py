@@ -1,4 +1,4 @@
-"""The sources of the catalogue."""
+"""Applies commands that set and delete the sources of the app template catalog."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates of domains."""
+"""Applies commands for TLS certificates: uploads, renewals, and the leader's ACME orders."""
 
 from __future__ import annotations
 
@@ -87,13 +87,13 @@ def renew(draft: Draft, command: RenewCertificate) -> AnyOutcome:
 
 
 def end_pauses(draft: Draft) -> None:
-    """Have the leader try again at once for all certificates that wait after a failure."""
+    """Cancel the backoff of all failed certificate orders, so that the leader retries them immediately."""
     for _, row in sorted(draft.state.certificates.items()):
         if row.failure is not None and row.failure.retry_at_s > draft.time_s:
             draft.put(replace(row, failure=replace(row.failure, retry_at_s=draft.time_s)))
 
 
-# -- by the leader
+# -- Commands proposed by the leader
 
 
 def request(draft: Draft, command: RequestCertificate) -> AnyOutcome:
@@ -113,7 +113,7 @@ def request(draft: Draft, command: RequestCertificate) -> AnyOutcome:
 
 
 def _obtained(draft: Draft, name: str) -> Certificate | Refusal:
-    """The row that the leader works on. A user may have deleted or replaced it meanwhile."""
+    """Return the certificate that the leader is ordering, or a refusal if a user deleted or replaced it."""
     row = draft.state.certificates.get(name)
     if row is None:
         return not_found("certificate", name)

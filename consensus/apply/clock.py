@@ -1,4 +1,4 @@
-"""Brings back the schedules and timestamps that have run ahead with a wrong clock."""
+"""Applies the commands that rewind schedules and timestamps after a wrong clock set them in the future."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def rewind_times(draft: Draft, command: RewindTimes) -> AnyOutcome:
     rows = list(list_rows(draft.state))
     if not (future_s := sorted({at_s for _, row in rows for at_s in list_future_s(row, command)})):
         return Done()
-    # Equal times stay equal, and all fit into one second.
+    # Map the future times into one second, preserving their order and keeping equal times equal.
     step_s = min(0.001, 1 / len(future_s))
     moved_s = {at_s: command.to_s + rank * step_s for rank, at_s in enumerate(future_s)}
 
@@ -41,7 +41,7 @@ def rewind_times(draft: Draft, command: RewindTimes) -> AnyOutcome:
         if is_rewound(command, use, at_s):
             return moved_s[at_s]
         if use is Use.DEADLINE and future_s[0] <= at_s < math.inf:
-            # It keeps the time that was left when the wrong clock was last used.
+            # A deadline keeps the time that remained when the wrong clock was last used.
             return command.to_s + max(0.0, at_s - future_s[-1])
         if use is Use.EXPIRY and is_rewound(command, Use.EVENT, created_s := owner.created_at_s):
             return float(at_s - created_s + moved_s[created_s])

@@ -1,4 +1,7 @@
-"""The start and the end of clones, and of restore tests."""
+"""Applies commands for clones (isolated copies of a stack in another namespace) and restore tests.
+
+A restore test verifies a stack's backup by restoring it into a temporary clone.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +27,16 @@ _OCCUPYING = frozenset({"apps", "jobs", "volumes", "tasks"})
 _LONGEST_STEM = 45
 _MOST_SKIPS = 14
 _PASS_COUNTS_S = 90 * 86400.0
-"""A stack that has come to need the internet never passes again, so its alert must end."""
+"""How long after a passed restore test a failure to start raises an alert.
+
+Clones are isolated, so a stack that now needs the internet never passes again. Its alert must not last forever.
+"""
 
 
 def create(draft: Draft, command: CreateClone) -> AnyOutcome:
     name = command.row.namespace
     state = draft.state
-    # The end of a test deletes all that its namespace has.
+    # A test needs a completely empty namespace, because everything in it is deleted when the test ends.
     has_more = has_objects(state, name) if command.row.is_test else list_keys(state, "pipelines", name)
     if is_in_use(state, name) or has_more or name in state.previews or state.is_restore_test(name):
         advice = f"; to replace that clone, first run `hivemind stack rm {name} --volumes`" * (name in state.clones)
@@ -40,7 +46,7 @@ def create(draft: Draft, command: CreateClone) -> AnyOutcome:
 
 
 def track(draft: Draft) -> None:
-    """At the end of an entry, forget the clones that it has emptied, or whose restore has ended without any object."""
+    """After an entry is applied, delete the clones that it emptied or whose restore ended with no objects."""
     if not draft.state.clones:
         return
     deleted = (each for each in draft.written if each[0] in _OCCUPYING and each[1] not in getattr(draft.state, each[0]))
@@ -137,7 +143,7 @@ def delete_test(draft: Draft, command: DeleteTestClone) -> AnyOutcome:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """End the restore tests of the cluster from whose state a new one is restored, and delete their clones."""
+    """After a cluster restore, end the original cluster's restore tests and delete their clones."""
     skipped = RestoreTestResult("skipped", "the cluster was restored from a backup")
     for stack, row in sorted(draft.state.stack_backups.items()):
         _update_tests(draft, stack, is_requested=False)

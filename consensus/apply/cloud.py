@@ -1,4 +1,4 @@
-"""Cloud providers, and the machines that the cluster creates there."""
+"""Applies commands for cloud providers, and for the machines that the cluster provisions through them."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def _without_secret(draft: Draft, provider: CloudProvider) -> Refusal | None:
 
 
 def create_machine(draft: Draft, command: CreateCloudMachine) -> AnyOutcome:
-    """Replaces a failed machine of the same name."""
+    """Register a machine to be provisioned, replacing any failed machine of the same name."""
     machine, state = command.machine, draft.state
     if machine.spec.provider not in state.cloud_providers:
         return not_found("cloud provider", machine.spec.provider)
@@ -90,7 +90,7 @@ def create_machine(draft: Draft, command: CreateCloudMachine) -> AnyOutcome:
 
 
 def _beyond_pool(draft: Draft, name: str) -> Refusal | None:
-    """Whatever leaders believe, a pool never has more machines than it may."""
+    """Return a refusal if the node pool is missing or full. This holds even if a leader acts on stale state."""
     pool = draft.state.node_pools.get(name)
     if pool is None:
         return not_found("node pool", name)
@@ -102,7 +102,7 @@ def report_machine(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
     machine = draft.state.cloud_machines.get(command.name)
     if machine is None or machine.operation != command.operation:
         return not_found("machine", command.name)
-    # A machine that is to be deleted stays so, whatever the leader has just learnt of its creation.
+    # A machine that is being deleted stays in that phase, even if the leader now reports its creation.
     leaves = machine.phase is MachinePhase.DELETING and command.phase is not MachinePhase.FAILED
     phase = machine.phase if leaves else command.phase
     if phase is MachinePhase.FAILED:

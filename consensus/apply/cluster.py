@@ -1,4 +1,4 @@
-"""The cluster itself: its foundation, secrets and feature level."""
+"""Applies cluster-level commands: bootstrap, key and CA rotation, and raising the feature level."""
 
 from __future__ import annotations
 
@@ -74,13 +74,14 @@ def rotate_member_key(draft: Draft, command: RotateMemberKey) -> AnyOutcome:
             draft.put_cluster(changed)
         elif changed is not row:
             draft.put(changed)
-    # Unused keys go. A node that is about to use one of them proposes the key itself with the value.
+    # Delete unused data keys. This is safe, because a node that is about to use one proposes the key together with the
+    # value.
     used = {version.data_key for version in draft.state.secret_versions.values()}
     used |= {key for row in draft.state.certificates.values() for key in row.data_keys}
     used |= {account.data_key for account in draft.state.acme_accounts.values()}
     for key in [key for key in draft.state.data_keys if key not in used]:
         draft.delete(DataKey, key)
-    # The newest key seals new values, so its time must be the latest, whatever the proposer's clock says.
+    # The newest key encrypts new values, so its time must be the latest, whatever the proposer's clock says.
     latest_s = max((key.created_at_s for key in draft.state.data_keys.values()), default=0.0)
     draft.put(msgspec.structs.replace(command.data_key, created_at_s=max(draft.time_s, latest_s + 1.0)))
     return Done()
@@ -130,7 +131,7 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
 
 
 def _record_hostnames(draft: Draft) -> None:
-    """The data of running replicas may be tied to the hostnames that their engines chose."""
+    """Record the engine-assigned hostnames of running replicas, because their data may depend on them."""
     for name, app in sorted(draft.state.apps.items()):
         if hostnames := map_engine_hostnames(draft.state, name):
             draft.put_app(msgspec.structs.replace(app, hostnames=hostnames))

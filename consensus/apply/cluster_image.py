@@ -1,4 +1,4 @@
-"""Images that the cluster itself holds."""
+"""Applies commands for the cluster's built-in image registry: pushing, untagging and pruning images."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ from consensus.store.tables import list_keys
 
 
 def push(draft: Draft, command: PushImage) -> AnyOutcome:
-    """Give a name to an image. If the command names it by its digest, it gets no tag, and counts as replaced."""
+    """Record a pushed image version under its tag.
+
+    An image that is pushed by digest gets no tag, and counts as already replaced.
+    """
     if digest_in(command.image):
         return _push_untagged(draft, command)
     origin = draft.origin
@@ -46,7 +49,7 @@ def push(draft: Draft, command: PushImage) -> AnyOutcome:
 
 
 def _push_untagged(draft: Draft, command: PushImage) -> AnyOutcome:
-    """All images without a tag of one repository share a row, whose name ends with the colon: ``web:``."""
+    """Record an image pushed by digest. A repository's untagged images share one row, named like ``web:``."""
     name = tagged(command.image).rpartition(":")[0] + ":"
     key = f"{command.namespace}/{name}"
     row = draft.state.cluster_images.get(key) or ClusterImage(id=key, namespace=command.namespace, name=name)
@@ -82,7 +85,7 @@ def report_holders(draft: Draft, command: ReportImageHolders) -> AnyOutcome:
 
 
 def forget(draft: Draft, command: ForgetImages) -> AnyOutcome:
-    """A deploy may have begun to use an image since it was found unused, so this looks again."""
+    """Prune image versions, rechecking that each is unused, because a deploy may have started using it."""
     rows = [row for key in command.digests if (row := draft.state.cluster_images.get(key)) is not None]
     used = used_digests(draft.state, {row.namespace for row in rows})
     for row in rows:
@@ -96,7 +99,7 @@ def forget(draft: Draft, command: ForgetImages) -> AnyOutcome:
 
 
 def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[str, str]]:
-    """The namespaces and digests of the images that the apps, jobs, deploys and pipelines of `namespaces` use."""
+    """Return (namespace, digest) for each image used by the apps, jobs, deploys and pipelines of `namespaces`."""
     specs: list[AppSpec | JobSpec] = [
         state.specs[key] for key in state.find(lookups.IN_NAMESPACE["specs"], *namespaces)
     ]
@@ -113,7 +116,7 @@ def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[s
 
 
 def _may_go_on(state: State, deployment: Deployment) -> bool:
-    """Whether it may still start containers: it is not finished, or users can roll it back."""
+    """Return whether a deployment may still start containers: it is unfinished, or can still be rolled back."""
     if deployment.status is not DeploymentStatus.COMPLETED:
         return not deployment.status.finished
     app = state.apps.get(deployment.app)
@@ -121,7 +124,7 @@ def _may_go_on(state: State, deployment: Deployment) -> bool:
 
 
 def _images_of_deployment(deployment: Deployment) -> Iterator[str]:
-    """The images that are no revision's before it is executed, and those of its hooks."""
+    """Yield a deployment's images, including its hooks'. Before it is executed, no revision refers to them."""
     yield pinned(deployment.image, deployment.image_digest)
     yield from named_images(deployment.strategy)
     if deployment.change.spec is not None:

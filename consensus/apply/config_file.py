@@ -1,4 +1,4 @@
-"""Config files and their versions."""
+"""Applies commands that create, update and delete versioned config files."""
 
 from __future__ import annotations
 

@@ -1,8 +1,11 @@
-"""The records of volumes' copies, and the alerts about them.
+"""Tracks the physical copies of each volume's data on the nodes, and raises alerts about them.
 
-Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, a move, and the
-limits of automatic snapshots, of the copies for an undo, and of those that a failover has replicated in full.
-`discard_staged` only removes the downloads of restores that did not finish.
+A *live* copy is the volume's current data on a node. A *kept* copy is former data that is retained, for example for an
+undo. A *discarded* copy is one that its node may delete. A copy's *line* identifies the lineage of its data.
+
+Nodes delete only discarded copies. A copy is discarded only when a user deletes the volume or the kept copy, after a
+move, or when a retention limit expires: for automatic snapshots, undo copies, and copies that a failover has fully
+replicated. `discard_staged` removes only the downloads of unfinished restores.
 """
 
 from __future__ import annotations
@@ -66,7 +69,7 @@ from consensus.store import lookups
 
 
 def allow_new(draft: Draft, volume: str, node_id: str) -> None:
-    """Let the node create an empty copy of the volume, once."""
+    """Authorise the node to create an empty copy of the volume, once."""
     if records_copies(draft.state):
         line = draft.mint()
         pooled = can_have_pool(draft.state, node_id) and belongs_in_pool(draft.state, volume)
@@ -75,12 +78,12 @@ def allow_new(draft: Draft, volume: str, node_id: str) -> None:
 
 
 def correct_place(draft: Draft, volume: str, node_id: str) -> None:
-    """Choose the place of a copy again that the node has yet to create, if it belongs in the pool by now."""
+    """Reassign a copy that has not been created yet to the storage pool, if it now belongs there."""
     state = draft.state
     copy = find_live_copy(state, volume, node_id)
     if state.feature_level < SAFE_RESTARTS or copy is None or copy.status != "new" or is_pooled(copy.engine_name):
         return
-    # The copy of an adoption or a transfer is tied to its line.
+    # An adoption or a data transfer refers to the copy by its lineage, so that copy must not be replaced.
     is_tied = volume in state.volume_adoptions or find_pending_transfer(state, volume) is not None
     if not is_tied and can_have_pool(state, node_id) and belongs_in_pool(state, volume):
         allow_new(draft, volume, node_id)
@@ -95,12 +98,12 @@ def make_live(
 
 
 def expect_legacy(draft: Draft, volume: str, node_id: str) -> None:
-    """Record that the node lacks the data which the volume may have had there before feature level 4."""
+    """Record as missing the data that the volume may have had on the node before feature level 4."""
     _put_live(draft, volume, node_id, legacy_name(_cluster_id(draft), node_id, volume), "", "missing")
 
 
 def disown(draft: Draft, copy: LiveCopy) -> None:
-    """Record that no volume of an engine is this live copy any more."""
+    """Detach a live copy from its engine volume, and mark it as missing."""
     _put_live(draft, copy.volume, copy.node_id, "", copy.line, "missing")
 
 
@@ -113,12 +116,12 @@ def retire(
     *,
     base: FailoverBase | None = None,
 ) -> None:
-    """End the volume's live copy on the node, if it has one, and keep its data."""
+    """Turn the volume's live copy on the node, if there is one, into a kept copy."""
     copy = find_live_copy(draft.state, volume.name, node_id)
     if copy is None:
         return
     forget_live(draft, copy)
-    # A copy that is new or missing is reported like any unknown one, should it turn up.
+    # A new or missing copy gets no record. If it turns up, its node reports it like any unknown copy.
     if copy.status == "present" and copy_id(copy.engine_name) not in draft.state.kept_copies:
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
         if undo is not None and is_away(draft.state, node_id):
@@ -127,7 +130,7 @@ def retire(
 
 
 def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
-    """End a live copy, and let its node remove the data."""
+    """Discard a live copy, allowing its node to delete the data."""
     forget_live(draft, copy)
     draft.put(
         DiscardedCopy(
@@ -142,7 +145,7 @@ def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False
 
 
 def discard_staged(draft: Draft, volume: str, namespace: str, node_id: str, engine_name: str) -> None:
-    """Let a node remove a copy that it has filled for a restore, and that no replica has ever mounted."""
+    """Allow a node to delete a copy that it filled for a restore, and that no replica has ever mounted."""
     if is_member(draft.state, node_id):
         _forget_unused(draft, key := copy_id(engine_name))
         draft.put(DiscardedCopy(id=key, volume=volume, namespace=namespace, node_id=node_id, engine_name=engine_name))
@@ -151,13 +154,14 @@ def discard_staged(draft: Draft, volume: str, namespace: str, node_id: str, engi
 def delete_data(draft: Draft, volume: Volume) -> None:
     """Discard the data of a volume that a user deletes.
 
-    Data that is out of reach is kept: users delete such a volume to get its app running again, not to lose the data.
+    Missing data, and data on unreachable nodes, is kept instead: users delete such a volume to get its app running
+    again, not to lose the data.
     """
     for kept in list_kept_copies(draft.state, volume):
         if may_expire(draft.state, kept):
             _discard_kept(draft, kept)
         elif kept.undo is not None:
-            # The next volume of this name has other data, which no undo must replace by this.
+            # Detach it from undo: a later volume of this name has different data, which this copy must never replace.
             draft.put(replace(kept, undo=None, found=False))
     resolve_restore_alert(draft, volume.name)
     for copy in list_live_copies(draft.state, volume.name):
@@ -187,7 +191,7 @@ def report_reversion(draft: Draft, command: ReportReversion) -> AnyOutcome:
     for copy in copies:
         draft.put(replace(copy, line=draft.mint()))
     for _, group in sorted(draft.state.volume_groups.items()):
-        # What the log says of the node's copies is not true of the earlier ones.
+        # The recorded lag and freshness of the node's mirrors do not hold for its reverted data.
         bounds = {each: lag_s for each, lag_s in group.lag_bounds.items() if each != node_id}
         mirrors = tuple(replace(each, current=False) if each.node_id == node_id else each for each in group.mirrors)
         if node_id in group.mirror_ids:
@@ -205,10 +209,10 @@ def report_reversion(draft: Draft, command: ReportReversion) -> AnyOutcome:
 
 
 def forget_cluster(draft: Draft, former_id: str) -> None:
-    """Prepare the state of a backup for a new cluster, whose nodes are other ones whatever their names.
+    """Reset the copy records after a cluster restore, since the new nodes differ even if their names match.
 
-    The backup may be older than a restore or a move, and the old cluster may still run. So no copy is used or removed
-    on its word: nodes report what they find as kept copies, and users choose.
+    The backup may predate a volume restore or a move, and the old cluster may still be running. So no copy is used or
+    deleted based on the backup's records: nodes report what they find as kept copies, and users choose.
     """
     state = draft.state
     if state.cluster is not None:
@@ -249,7 +253,7 @@ def _put_live(
 
 
 def forget_live(draft: Draft, copy: LiveCopy) -> None:
-    """Delete the record of a live copy. If its node finds the data, that is reported as a kept copy."""
+    """Delete the record of a live copy. If its node still finds the data, it reports it as a kept copy."""
     draft.delete(LiveCopy, copy.id)
     if copy.status == "missing":
         _update_missing_alert(draft, copy.volume)
@@ -295,7 +299,7 @@ def keep_for_undo(draft: Draft, command: KeepForUndo) -> AnyOutcome:
 
 
 def hold(draft: Draft, copy: KeptCopy) -> None:
-    """Keep a copy from expiring. It is announced with its node's next report."""
+    """Prevent a kept copy from expiring. Its node's next report raises an alert about it."""
     if copy.undo is not None:
         draft.put(replace(copy, undo=replace(copy.undo, expires=False), found=False))
 
@@ -321,7 +325,8 @@ def _keep(
         engine_name=found.engine_name,
         reason=found.reason,
         kept_at_s=draft.time_s,
-        # The node has had it a moment ago, and an undo must not wait until the node has measured it.
+        # An expiring undo copy counts as found: the node had it a moment ago, and an undo must not wait for the node's
+        # report.
         found=undo is not None and undo.expires,
         undo=undo,
         base=base,
@@ -354,7 +359,10 @@ def emit(draft: Draft, event_type: EventType, copy: KeptCopy, **data: str) -> No
 
 
 def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
-    """Each item counts only if the records still name its copy: the report may be older than a restore."""
+    """Apply a node's report of the copies that it has and lacks.
+
+    Items that no longer match the records are ignored, because the report may predate a restore.
+    """
     node_id = command.node_id
     if not is_member(draft.state, node_id):
         return not_found("node", node_id)
@@ -389,10 +397,10 @@ def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
     copy, order = state.kept_copies.get(key), state.discarded_copies.get(key)
     known = copy or order
     if known is not None and known.node_id != node_id and is_member(state, known.node_id):
-        return  # The nodes share an engine, and the other one answers for the copy.
+        return  # The nodes share an engine, and the other node is responsible for the copy.
     if order is not None:
         if order.node_id == node_id and not order.moved:
-            return  # A user has deleted it since the node looked.
+            return  # A user has deleted the copy since the node's scan.
         draft.delete(DiscardedCopy, key)
     copy = replace(copy or _keep(draft, node_id, found), node_id=node_id, found=True, size=found.size)
     draft.put(copy)

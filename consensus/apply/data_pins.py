@@ -1,7 +1,7 @@
-"""The versions of secrets and configs that a revision uses.
+"""Pins the versions of secrets and config files that an app revision uses.
 
-Where a spec names no version, each deployment chooses the newest one and stores it in the revision, as the digests of
-images are. So replicas that start later get the same values, and a rollback brings the earlier ones back.
+If a spec names no version, each deployment picks the newest one and stores it in the revision, as it does with image
+digests. So replicas that start later get the same values, and a rollback restores the earlier ones.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _NOUNS: Mapping[str, str] = {"secrets": "secret", "config_files": "config file"}
 
 
 def unknown_data(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
-    """A refusal if `spec` uses a secret, a config file or a version that does not exist."""
+    """Return a refusal if `spec` uses a secret, a config file or a version that does not exist."""
     for table, noun in _NOUNS.items():
         for mount in data_uses.list_data_mounts(spec, table):
             what = f"{data_uses.FIELDS[table]}: {noun} {short(mount.name)!r}"
@@ -38,9 +38,9 @@ def unknown_data(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
 
 
 def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -> dict[str, int]:
-    """The newest versions of all that `spec` uses without naming a version, by resource: ``secrets/db-password``.
+    """Return the newest version of each secret and config file that `spec` mounts without naming a version.
 
-    With `on_change` none, only the deployments of users count.
+    Keys look like ``secrets/db-password``. Mounts with `on_change` set to none are included only if `by_user` is true.
     """
     return {
         f"{table}/{mount.name}": getattr(state, table)[mount.name].version
@@ -51,7 +51,7 @@ def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -
 
 
 def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user: bool = True) -> W:
-    """`spec` with `versions`, as `newest_versions` returns them. Pins that it already has stay, except with `renew`."""
+    """Return `spec` pinned to the result of `newest_versions`. Existing pins stay unless `renew` is true."""
 
     def pin(table: str, mount: DataMount) -> DataMount:
         version = versions.get(f"{table}/{mount.name}", 0)
@@ -64,5 +64,8 @@ def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user
 
 
 def without_live_pins(spec: W) -> W:
-    """`spec` without the versions that running containers can change to. They do not tell replicas apart."""
+    """Return `spec` without the pins of mounts that are updated in running containers.
+
+    A change of those versions does not require new replicas.
+    """
     return data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0) if mount.follows else mount)

@@ -1,4 +1,8 @@
-"""Transfers of a replica's own files into new volumes (see model/data_transfer.py). They follow their deployments."""
+"""Tracks data transfers, which copy files from a replica's container into a newly added volume.
+
+A transfer starts with the deployment that adds the volume, and follows that deployment's status. See
+model/data_transfer.py.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +36,10 @@ _FORWARD = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def track(draft: Draft) -> None:
-    """At the end of an entry, begin the transfers of the deployments that it has started, and update the others.
+    """After an entry is applied, start transfers for the deployments that it started, and update the others.
 
-    A deploy stores its source after it has started its deployments, so no single command can tell what was added.
+    This runs once per entry, because a deploy stores its source after starting its deployments. No single command can
+    tell which volumes were added.
     """
     if draft.state.feature_level < DATA_TRANSFERS:
         return
@@ -49,7 +54,7 @@ def track(draft: Draft) -> None:
 
 
 def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
-    """A report about an earlier transfer of the same replica is ignored."""
+    """Record a transfer's result. A report about an earlier transfer of the same replica is ignored."""
     row = draft.state.data_transfers.get(command.task_id)
     if row is None or (row.node_id, row.deployment_id) != (command.node_id, command.deployment_id):
         return Done()
@@ -64,9 +69,9 @@ def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
         )
         return advance(draft, failure)
     if deployment is not None and deployment.status in _FORWARD:
-        # The deadline starts again, as after the removal of an old replica.
+        # Restart the deployment's deadline, as after the removal of an old replica.
         draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
-    # A successor without a node, or one that is yet to be created, may be waiting for the old container's removal.
+    # Delete the record if no successor is placed yet, because it may be waiting for the old container's removal.
     if not row.only_keeps and any(task.node_id is not None for task in _list_successors(draft, row)):
         draft.put(replace(row, status="copied"))
     else:
@@ -111,7 +116,7 @@ def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) 
     if volume.node_id is None:
         bind_empty(draft, volume, task)
     elif (copy := find_live_copy(draft.state, volume.name, node_id)) is not None and copy.status != "new":
-        # The successor of a reverted transfer may have written to it.
+        # Start from an empty copy again: the successor of a reverted transfer may have written to this one.
         volume_group.leave_group(draft, volume.name)
         copy_record.retire(draft, volume, node_id, "replaced")
         copy_record.allow_new(draft, volume.name, node_id)
@@ -125,7 +130,7 @@ def _follow(draft: Draft, row: DataTransfer) -> None:
     task, deployment = state.tasks.get(row.task_id), state.deployments.get(row.deployment_id)
     status = None if deployment is None else deployment.status
     if task is None:
-        # The container of a lost node is copied when the node returns.
+        # If the node is lost, keep the transfer: its container is copied when the node returns.
         was_removed = row.task_id in draft.before.tasks and not is_away(state, row.node_id)
         if row.status != "pending" or was_removed or not is_member(state, row.node_id):
             draft.delete(DataTransfer, row.task_id)
@@ -142,7 +147,7 @@ def _follow(draft: Draft, row: DataTransfer) -> None:
         draft.put(replace(row, status="reverted"))
         _revive(draft, task)
         if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK:
-            # They would start with empty volumes before the leader removes them.
+            # Remove the successors now, or they would start with empty volumes before the leader removes them.
             for successor in _list_successors(draft, row):
                 retire(draft, successor)
     elif row.status == "copied":
@@ -156,19 +161,22 @@ def _list_successors(draft: Draft, row: DataTransfer) -> list[Task]:
 
 
 def _is_awaited(draft: Draft, row: DataTransfer) -> bool:
-    """Return whether a container has its image, and lacks only the files. It may be a hook's, or a migration's."""
+    """Return whether a new container has its image and waits only for the transferred files.
+
+    The container may also be a hook's or a migration's.
+    """
     users = (task for each in row.paths for task in draft.state.list_volume_users(each.volume))
     return any(task.wanted and task.waits_for == AwaitsWriter(row.task_id) for task in users)
 
 
 def _revive(draft: Draft, task: Task) -> None:
-    """Start a retired replica again, in place of any that was created without its files meanwhile."""
+    """Restart a retired replica, removing any replacement that was meanwhile created without its files."""
     if task.wanted:
         return
     for other in draft.state.list_app_tasks(task.app):
         if other.wanted and (other.slot, other.revision) == (task.slot, task.revision):
             retire(draft, other)
-    # A later run replaces whatever the node has yet to report about the stop, which is no failure.
+    # A higher restart count supersedes the node's pending reports about the stop, which is not a failure.
     run = task.status.restart_count + 1
     status = TaskStatus(
         state=TaskState.STARTING,

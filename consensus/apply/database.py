@@ -1,4 +1,7 @@
-"""What the node of a database records: its data, and the stream of its WAL. `database_data` replaces the data."""
+"""Applies the reports of a managed database's node: where its data is, and the state of its WAL stream.
+
+The WAL stream replicates commits to a standby node. Restores and upgrades are in `database_data`.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,10 @@ from consensus.queries.volume_groups import count_pool_hosts, make_database_poli
 
 
 def protect_volumes(draft: Draft, spec: AppSpec) -> None:
-    """Give the volumes of a database that have no policy the pool, and a copy if that could take over by itself."""
+    """Give a database's volumes a default policy, if they have none.
+
+    The policy puts them in the storage pool, and adds a mirror if that could take over automatically.
+    """
     state = draft.state
     hosts = count_pool_hosts(state, spec.namespace)
     for mount in spec.volumes if hosts else ():
@@ -78,7 +84,7 @@ def forget(draft: Draft, command: ForgetDatabase) -> AnyOutcome:
 
 
 def record_image(draft: Draft, app: App) -> None:
-    """Label the volume of an added database with the image of its server, which is about to be deleted."""
+    """Before an added database's server is deleted, label its volume with the image that the data needs."""
     state, key = draft.state, find_added_volume(app.spec)
     if state.feature_level < RECORDED_DATA_IMAGES or key is None or (volume := state.volumes.get(key)) is None:
         return
@@ -96,7 +102,7 @@ def forget_app(draft: Draft, name: str) -> None:
 
 
 def forget_volume(draft: Draft, volume: str) -> None:
-    """Forget what is known of the data in a volume that is deleted."""
+    """Reset the database records that describe the data of a deleted volume."""
     for database in list_volume_databases(draft.state, volume):
         forget_app(draft, database.app)
         if draft.state.apps[database.app].spec.database is not None:
@@ -122,7 +128,7 @@ def _require_writer(draft: Draft, app: str, writer: str) -> Database | Refusal:
         return not_found("database", app)
     group = find_data_group(draft.state, database)
     if draft.state.volumes[database.data.volume].node_id != writer or (group and group.failover):
-        # The leader counts on the stream as it was when the writer was lost.
+        # Reject the change: the failover relies on the stream's state from when the writer was lost.
         return conflict(f"node {writer!r} counts as lost, or no longer writes the database")
     return database
 
@@ -137,7 +143,8 @@ def open_stream(draft: Draft, command: OpenWalStream) -> AnyOutcome:
             return conflict(f"node {command.node_id!r} is no longer to have a copy")
         stream = WalStream(id=draft.mint(), node_id=command.node_id, group=group.id, epoch=group.epoch)
         if draft.state.feature_level >= OBSERVED_DATABASES:
-            # The command of a server that has stopped meanwhile must not vouch for the next one.
+            # Tie the stream to its server's task, so that a late command of a stopped server does not count for the
+            # next one.
             task = find_server_task(draft.state, database)
             stream = replace(stream, task_id="none" if task is None else task.id)
     draft.put(replace(database, stream=stream))

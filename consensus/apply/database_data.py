@@ -1,4 +1,7 @@
-"""Gives a database other data, and the image that opens it: by a restore, a major upgrade, or the undo of either."""
+"""Applies database restores, major version upgrades and their undo.
+
+Each replaces a managed database's data, and switches the app to the server image that can open the new data.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 _REHEARSED_S = 3600.0
-"""For how long a passed trial spares the next upgrade another load of all rows."""
+"""How long a successful dry run lets the next upgrade skip another trial load of all rows."""
 
 
 def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
@@ -65,7 +68,7 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
 
 
 def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
-    """Undo as for any volume, and give a database the image back that it had with that data."""
+    """Undo the last replacement of a volume's data. A database also gets back the image that it had then."""
     if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.name):
         return refusal
     databases = list_volume_databases(draft.state, command.name)
@@ -81,13 +84,16 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
 
 
 def _restart_followers(draft: Draft, database: Database) -> None:
-    """Count new data as a restart, which the apps with `restart` in `depends_on` follow: they may cache old rows."""
+    """Record the data change as a restart, so that dependent apps restart too: they may have cached old rows.
+
+    This affects the apps that have `restart` in `depends_on`.
+    """
     if draft.state.feature_level >= REHEARSED_UPGRADES and has_followers(draft.state, database.app):
         apps.restart(draft, RestartApp(database.app))
 
 
 def _switch_image(draft: Draft, database: Database, image: ServerImage | None, cause: str) -> Refusal | None:
-    """Give the app `image`, if there is one, just before its data is replaced, and note the image of that data."""
+    """Switch the app to `image`, if given, just before its data is replaced, and record the old data's image."""
     if image is None or database.data is None:
         return None
     if refusal := _end_rollout(draft, database.app):
@@ -95,7 +101,7 @@ def _switch_image(draft: Draft, database: Database, image: ServerImage | None, c
     state, volume = draft.state, database.data.volume
     app, live = state.apps[database.app], find_live_copy(state, volume, state.volumes[volume].node_id)
     present = read_server_image(app.spec, volume)
-    # The copies from before this switch that have no note were made with the present image, too.
+    # Earlier kept copies without a recorded image were also written by the current image.
     kept = [copy.id for copy in list_kept_copies(state, state.volumes[volume]) if copy.undo is not None]
     earlier = {key: database.earlier_images.get(key, present) for key in sorted(kept)}
     if live is not None:
@@ -107,7 +113,10 @@ def _switch_image(draft: Draft, database: Database, image: ServerImage | None, c
 
 
 def _end_rollout(draft: Draft, name: str) -> Refusal | None:
-    """End a deployment that is only being watched, whose rollback would bring back an image of other data."""
+    """End a deployment that is only being monitored, since its rollback would restore an incompatible image.
+
+    Return a refusal if the deployment is still rolling out.
+    """
     app = draft.state.apps[name]
     deployment = draft.state.find_deployment(app)
     if deployment is None:
@@ -155,7 +164,7 @@ def _explain_no_restart(state: State, volume: str) -> str:
 
 
 def resume_upgrades(draft: Draft, stack: str) -> None:
-    """Continue the upgrades whose turn has come."""
+    """Resume the stack's queued upgrades that no longer conflict with another operation."""
     for key in draft.state.find(lookups.ACTIVE_UPGRADES, stack):
         database = draft.state.databases[key]
         upgrade = database.upgrade
@@ -222,14 +231,14 @@ def abort_upgrade(draft: Draft, command: AbortMajorUpgrade) -> AnyOutcome:
 
 
 def _roll_back(draft: Draft, database: Database, volume: str, start: FirstStart) -> str | Refusal:
-    """Return to the data and the image from before the upgrade, unless that data is gone, and say what was done."""
+    """Roll back to the data and image from before the upgrade, if that data is available. Return a message."""
     copy = draft.state.kept_copies.get(start.kept_copy)
     if copy is None:
         return f"The data of version {start.major} was deleted, so the upgrade was not rolled back"
     if is_away(draft.state, copy.node_id):
         command = f"hivemind database undo {in_command(database.app, database.namespace)}"
         return f"Node {copy.node_id} is away, so the upgrade was not rolled back: run `{command}` when it is back"
-    # Without an index, no later undo returns to the data that did not start.
+    # Record no index, so that a later undo cannot return to the data that failed to start.
     order = Undo(cause="the rollback of an upgrade")
     refusal = _switch_image(draft, database, database.earlier_images.get(copy.id), order.cause)
     refusal = refusal or volume_data.go_back(draft, draft.state.volumes[volume], copy, order)
@@ -258,7 +267,7 @@ def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
         return found
     (database, upgrade), data = found, found[0].data
     if upgrade.stage == "starting":
-        # The node repeats a command whose response it has not got.
+        # The node is retrying a command whose response it did not get.
         return Done()
     volume = None if data is None else draft.state.volumes[data.volume]
     live = None if volume is None else find_live_copy(draft.state, volume.name, volume.node_id)
@@ -280,7 +289,7 @@ def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
     upgrade = replace(upgrade, warnings=command.warnings)
     _complete(draft, database.app, upgrade, volume.name, data.major)
     if command.control_digest and upgrade.was_running:
-        # The app could not have been started during an active upgrade.
+        # Become active again only after `_complete` has started the app, which an active upgrade would prevent.
         start = FirstStart(control_digest=command.control_digest, kept_copy=copy_id(command.source), major=data.major)
         starting = replace(upgrade, stage="starting", start=start)
         draft.put(replace(draft.state.databases[database.app], upgrade=starting))

@@ -1,4 +1,4 @@
-"""Requests and closes the recovery points of stack deploys (`DeployPoint`)."""
+"""Manages a stack deploy's recovery point (`DeployPoint`): volume snapshots taken before new code runs."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def needs_point(state: State, row: StackDeploy) -> bool:
 
 
 def make_point(before: ReplacedObjects, after: ReplacedObjects) -> DeployPoint:
-    """Return the point of a deploy that turns the stack's members from `before` into `after`."""
+    """Build the recovery point of a deploy, holding the old version of each object that the deploy changes."""
 
     def differ(old: Mapping[str, T], new: Mapping[str, T]) -> dict[str, T | None]:
         return {name: old.get(name) for name in sorted({*old, *new}) if old.get(name) != new.get(name)}
@@ -64,7 +64,7 @@ def request(draft: Draft, command: RequestDeployPoint) -> AnyOutcome:
 
 
 def record_snapshot(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
-    """Record any automatic snapshot, and close the point whose last one it is."""
+    """Record an automatic snapshot, and close its deploy's recovery point if no more snapshots are pending."""
     known = list_update_snapshots(draft.state, command.volume)
     deploy = next((each.deploy for each in known if each.name == command.name), "")
     outcome = update_snapshot.record(draft, command)
@@ -83,7 +83,10 @@ def give_up(draft: Draft, command: CloseDeployPoint) -> AnyOutcome:
 
 
 def close(draft: Draft, row: StackDeploy) -> StackDeploy:
-    """Cancel the due snapshots, which could otherwise be taken after a migration. Returns the row to store."""
+    """Close a deploy's recovery point, and return the updated row for the caller to store.
+
+    Pending snapshots are cancelled, because they could otherwise be taken after a migration has changed the data.
+    """
     point = row.point
     if point is None or not point.is_pending:
         return row

@@ -1,4 +1,7 @@
-"""Deployments: created, promoted and rolled back by users, and advanced by the leader."""
+"""Applies commands for app deployments (rollouts of a new revision).
+
+Users create, promote and roll back deployments; the leader advances them step by step.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ from consensus.queries.restores import is_swapping
 from consensus.queries.writers import list_single_writer_volumes
 
 WAITING = 20
-"""The most pending deployments of one app. The oldest are cancelled when there are more."""
+"""Maximum number of pending deployments per app. Beyond that, the oldest are cancelled."""
 
 
 def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
@@ -92,7 +95,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
 
 
 def _fail_at_once(draft: Draft, app: App, deployment: Deployment, reason: str) -> None:
-    """Store a deployment of the leader's that cannot begin, and note what it was for, so that there is no second."""
+    """Store an automatic deployment that cannot start as failed, and record its trigger to prevent a repeat."""
     draft.put_app(replace(app, failed_rollout=deployment.id, data_versions=newest_versions(draft.state, app.spec)))
     failed = rollout.put_deployment(
         draft, deployment, status=DeploymentStatus.FAILED, completed_at_s=draft.time_s, message=reason
@@ -159,7 +162,7 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
 
 
 def _unfit(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
-    """A refusal if `spec` is not valid for `app` in the present state."""
+    """Return a refusal if `spec` is not valid for `app` in the current state."""
     return (
         moved(app.name, app.spec, spec)
         or foreign(draft, spec)
@@ -186,7 +189,7 @@ def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
 
 
 def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:
-    """A refusal if old and new replicas would run at the same time and write to a volume that allows one writer."""
+    """Return a refusal if old and new replicas would both write to a volume that allows only one writer."""
     name = deployment.strategy.side_by_side
     if not name or not app.spec.replicas or draft.state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
         return None
@@ -205,13 +208,13 @@ def _two_writers(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) 
 
 
 def _suspended(draft: Draft, app: App) -> Refusal | None:
-    """A deployment of a suspended tenant would fail, because no replica starts."""
+    """Return a refusal if the app's tenant is suspended, because no replica would start."""
     tenant = draft.state.find_tenant(app.spec.namespace)
     return conflict(f"tenant {tenant.id!r} is suspended") if tenant is not None and tenant.suspended else None
 
 
 def _too_few(app: App, deployment: Deployment) -> Refusal | None:
-    """A refusal if the app has too few replicas for the variants of an A/B test."""
+    """Return a refusal if the app has too few replicas for the variants of an A/B test."""
     strategy = deployment.strategy
     if not isinstance(strategy, ABTesting) or app.spec.replicas >= strategy.least_replicas:
         return None
@@ -264,7 +267,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
         draft,
         deployment,
         status=DeploymentStatus.IN_PROGRESS,
-        # Only a paused step starts over. The deadline of a running step stays.
+        # Only a paused step starts over. A running step keeps its deadline.
         step_at_s=draft.time_s if paused else deployment.step_at_s,
         approved_step=deployment.step,
         forgiven=failing if paused else deployment.forgiven,
@@ -280,7 +283,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
 
 
 def _skipped(deployment: Deployment) -> tuple[str, ...]:
-    """The hooks to skip after a promotion out of a pause, including the hook whose failure may have caused it."""
+    """Return the hooks to skip when a paused deployment is promoted, including the one that may have paused it."""
     hook = deployment.next_hook
     known = deployment.skipped_hooks
     return known if deployment.run_of_hook(hook) is None or hook in known else (*known, hook)
@@ -303,7 +306,7 @@ def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled
         _give_up(draft, deployment, "rolled back before it was executed")
         return Done()
     if deployment.status is DeploymentStatus.ROLLING_BACK and draft.state.feature_level >= REPEATED_ROLLBACKS:
-        # Its failure may have begun the rollback while the request was on its way.
+        # A failure may have started the rollback while the request was in flight.
         return Done()
     if deployment.status is DeploymentStatus.COMPLETED:
         if app.rollout:
@@ -325,7 +328,7 @@ def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled
 
 
 def _refuse_rollback(draft: Draft, deployment: Deployment) -> Refusal | None:
-    """A change in place frees the old routes and ports at once, so another app may have taken them."""
+    """Return a refusal if another app has taken the old routes or ports, which an in-place change frees at once."""
     old = draft.state.specs[deployment.app, deployment.old_revision]
     moves = deployment.in_place and draft.state.feature_level >= WHOLE_DEPLOYS
     return route_conflict(draft, old) or (port_conflict(draft, old) if moves else None)
@@ -398,7 +401,7 @@ def _choose(deployment: Deployment, number: int) -> Deployment:
 
 
 def _step(draft: Draft, app: App, deployment: Deployment, message: str, before: tuple[int, ...]) -> AnyOutcome:
-    """Begin the next step. Of the revisions in `before`, those that the deployment no longer has are deleted."""
+    """Advance to the next step, and delete the specs in `before` that the deployment no longer uses."""
     deployment = rollout.put_deployment(
         draft, deployment, step=deployment.step + 1, step_at_s=draft.time_s, message=message
     )
@@ -444,7 +447,10 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
 
 
 def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
-    """Fail the deployment. The app keeps its replica and log, and the next start runs the new version again."""
+    """Fail a one-shot app's deployment without rolling back.
+
+    The app keeps its replica and log, and its next start runs the new version again.
+    """
     stop_hooks(draft, deployment, reason)
     if not deployment.promoted:
         deployment = rollout.take_over(draft, app, deployment)
@@ -452,7 +458,10 @@ def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -
 
 
 def abort(draft: Draft, deployment_id: str, reason: str) -> AnyOutcome:
-    """Roll a deployment back. For a migration on a lost node it only ends, or the old version would run again."""
+    """Roll a deployment back.
+
+    If it is a migration on a lost node, only fail it, because a rollback would run the old version again.
+    """
     deployment = draft.state.deployments.get(deployment_id)
     app = None if deployment is None or not deployment.status.active else draft.state.apps.get(deployment.app)
     if not (deployment and app and find_lost_node(draft.state, app)) or _refuse_promotion(draft, deployment):
@@ -468,7 +477,7 @@ def end_standby(draft: Draft, command: EndStandby) -> AnyOutcome:
     if app is None:
         return not_found("app", command.app)
     standby = app.standby
-    # Without an end, the set belongs to a deployment that has returned to it meanwhile.
+    # Standby replicas without an expiry time have been reused by a deployment in the meantime.
     if standby is not None and standby.revision == command.revision and standby.until_s is not None:
         rollout.end_standby(draft, app)
     return Done()

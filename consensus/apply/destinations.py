@@ -1,4 +1,8 @@
-"""Records who has changed a destination of an owned object. That user is responsible for it, beside the owner."""
+"""Records which user last changed where an owned object sends data, or which images it follows.
+
+Owned objects, such as pipelines, backup schedules and alert receivers, act automatically with their owner's
+permissions. A user who changes such a destination becomes responsible for it, in addition to the owner.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,7 @@ def _list_candidates(draft: Draft) -> Iterator[tuple[DelegateKind, str]]:
 
 
 def _track_images(draft: Draft, deployment: Deployment, user_id: str) -> None:
-    """The app gets its new spec later, when no user is at hand."""
+    """Record who chose a deployment's images now, because the app gets its new spec later, without a user."""
     state, app = draft.state, draft.before.apps.get(deployment.app)
     if app is None or app.name not in state.apps:
         return
@@ -84,7 +88,7 @@ def _record(
 
 
 def _adopt(state: State, delegate: Delegate, editor: Person) -> Ownership:
-    """Return the first ownership of an object from a version without owners."""
+    """Build an ownership record for an object created before owners existed, making `editor` its owner."""
     keeps_power = delegate.uses_power and (
         delegate.kind != "pipeline" or state.pipelines[delegate.key].author_rights == "nodes"
     )

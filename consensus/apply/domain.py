@@ -1,4 +1,4 @@
-"""The observations of domains, and their pages."""
+"""Applies nodes' health reports about domains, and changes to a domain's custom and maintenance pages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.outcomes import AnyOutcome, Done, not_found
 
 
 def report(draft: Draft, command: ReportDomains) -> AnyOutcome:
-    """The reports of removed nodes go, too."""
+    """Merge a node's domain health reports, dropping those of removed nodes for the same domains."""
     if command.node_id not in draft.state.nodes:
         return not_found("node", command.node_id)
 

@@ -1,7 +1,7 @@
-"""A draft: the next State in the making while one command is applied.
+"""`Draft`: the transaction in which one command builds the next cluster `State`.
 
-The apply functions write to a draft; where they refuse, the draft is thrown away and the old State stands. It keeps
-the indexes in step with the tables, and collects the events.
+Command handlers write to a draft. If a handler refuses the command, the draft is discarded and the old state stays. The
+draft keeps the indexes in sync with the tables, and collects the emitted events.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ K = TypeVar("K")
 V = TypeVar("V")
 REMEMBERED_DEPLOYMENTS = 1000
 TOMBSTONE_S = 100 * 24 * 3600.0
-"""How long a removed node is remembered: longer than its certificate lasts."""
+"""How long a removed node's tombstone is kept: longer than its certificate is valid."""
 MAX_ONCE = 4096
-"""Idempotency keys that are remembered; at least half of them at any time."""
+"""Maximum number of stored idempotency keys. On reaching it, the older half is dropped."""
 
 
 def _add_member(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
@@ -79,12 +79,16 @@ def _require_unindexed(kind: type[Struct]) -> Table:
 
 
 class Draft:
-    """Reads go to `state`, which always is the draft's newest State; writes through the methods.
+    """A pending change to the cluster state. Read through `state`, and write through the methods.
 
-    `touched_apps` are the names of the apps and jobs of which the noun itself, a task or a run was written; `written`
-    are all rows that were, as (table, key): the fingerprint needs to know. `reach` are the namespaces whose rows
-    the client may hear of; None: all. `before` is the State that the draft began with, and `recounted` are the
-    namespaces in which something has changed that quotas count. `origin` is the request of a user, if there is one.
+    Attributes:
+        state: the newest state, including all writes so far.
+        before: the state that the draft started from.
+        touched_apps: the names of the apps and jobs whose own row, tasks or runs were written.
+        written: all written rows as (table, key), from which the fingerprint is updated.
+        reach: the namespaces whose rows may be revealed to the client, or None for all.
+        recounted: the namespaces whose quota usage may have changed.
+        origin: the user's request, if a user issued the command.
     """
 
     def __init__(self, state: State, *, index: int, time_s: float, command_id: CommandId) -> None:
@@ -103,15 +107,15 @@ class Draft:
         self._timestamp = ""
 
     def start_over(self) -> Draft:
-        """Return a new draft from where this one began."""
+        """Return a fresh draft based on the same initial state."""
         return Draft(self.before, index=self.index, time_s=self.time_s, command_id=self._command_id)
 
     def may_reveal(self, namespace: str) -> bool:
-        """Return whether the client may hear of rows in `namespace`."""
+        """Return whether the client may be told about rows in `namespace`."""
         return self.reach is None or namespace in self.reach
 
     def mint(self) -> str:
-        """Return ten hex digits, unique for all time and the same on every node: made from the command's id."""
+        """Return a new unique id of ten hex digits. It derives from the command's id, so all nodes get the same."""
         self._minted += 1
         seed = f"{self._command_id.session}/{self._command_id.number}/{self._minted}"
         return hashlib.sha256(seed.encode()).hexdigest()[:10]
@@ -147,7 +151,7 @@ class Draft:
         self.state = msgspec.structs.replace(self.state, **changes)
 
     def _delete(self, table: str, key: Any, **indexes: Any) -> None:
-        """Delete a row. All deletions go through here. Raises KeyError where there is none."""
+        """Delete a row. All deletions go through here. Raises `KeyError` if the row does not exist."""
         self.written[table, key] = None
         rows = getattr(self.state, table)
         changes = {table: rows.delete(key), **indexes}
@@ -156,7 +160,7 @@ class Draft:
         self.state = msgspec.structs.replace(self.state, **changes)
 
     def put(self, row: Struct) -> None:
-        """Write `row` to the table of its type. Raises TypeError if the table has a method of its own here."""
+        """Write `row` to the table of its type. Raises `TypeError` if that table has a dedicated method."""
         table = _require_unindexed(type(row))
         self._put(table.name, getattr(row, table.key), row)
 
@@ -184,9 +188,9 @@ class Draft:
         self._put("nodes", node.id, node)
 
     def delete_node(self, node_id: str) -> None:
-        """Delete a node.
+        """Delete a node, and leave a tombstone.
 
-        Its tombstone stays until a node of that id is put again, or it is older than any certificate.
+        The tombstone stays until a node with that id is added again, or until it is older than any certificate.
         """
         for old in [r.id for r in self.state.removed_nodes.values() if r.removed_at_s <= self.time_s - TOMBSTONE_S]:
             self._delete("removed_nodes", old)
@@ -219,7 +223,7 @@ class Draft:
             self.put(msgspec.structs.replace(database, stream=msgspec.structs.replace(stream, is_confirmed=False)))
 
     def _unindex_place(self, task: Task) -> dict[str, Any]:
-        """Return the index in which it is found by its place, without it."""
+        """Return the placement index that lists the task, updated to omit it, as {field name: index}."""
         index = _choose_index(task)
         known = getattr(self.state, index)
         if task.node_id is None:
@@ -241,7 +245,7 @@ class Draft:
         self._forget_unused_spec(task.app, task.revision)
 
     def put_app(self, app: App) -> None:
-        """Store `app` and what it publishes."""
+        """Store `app`, and update the indexes and rows that derive from it."""
         self.touched_apps.add(app.name)
         old = self.state.apps.get(app.name)
         changing = self.state.changing_apps
@@ -277,7 +281,7 @@ class Draft:
             self.delete(ImageCheck, app.name)
 
     def _record_stop(self, app: App, previous_replicas: int) -> None:
-        """Keep the number of replicas while the app has none, whether a stop, a scaling or a deployment took them."""
+        """Remember the previous replica count while an app has no replicas, whatever removed them."""
         if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
             deployment = self.state.find_deployment(app)
             by_spec = deployment is not None and not deployment.replicas and not returns_to_stop(self.state, app)
@@ -286,7 +290,7 @@ class Draft:
             self.delete(StoppedApp, app.name)
 
     def _index_ports(self, app: str, before: AppSpec | None, after: AppSpec | None) -> dict[str, Any]:
-        """Return the indexes of published ports, in which `app` has those of `after` instead of `before`."""
+        """Return the published port indexes, updated for a change of `app`'s spec from `before` to `after`."""
         if ([] if before is None else before.ports) == ([] if after is None else after.ports):
             return {}
         old, new = ({} if spec is None else spec.published_addresses for spec in (before, after))
@@ -308,7 +312,7 @@ class Draft:
         return {"app_by_host_port": everywhere, "apps_by_host_address": at_address}
 
     def _index_domains(self, app: str, before: frozenset[str], after: frozenset[str] = frozenset()) -> dict[str, Any]:
-        """Return the index of domains, in which `app` has those of `after` instead of `before`."""
+        """Return the domain index, updated for a change of `app`'s domains from `before` to `after`."""
         if before == after:
             return {}
         by_domain = self.state.apps_by_domain
@@ -319,7 +323,7 @@ class Draft:
         return {"apps_by_domain": by_domain}
 
     def _index_awaited(self, key: tuple[str, int], before: AppSpec | None, after: AppSpec | None) -> None:
-        """Note that the spec at `key` waits for the completions that `after` names, instead of those of `before`."""
+        """Update the index of awaited apps for a change of the spec at `key` from `before` to `after`."""
         old, new = list_awaited_completions(before), list_awaited_completions(after)
         if old == new:
             return
@@ -332,9 +336,10 @@ class Draft:
         self.state = msgspec.structs.replace(self.state, specs_by_awaited_app=index)
 
     def put_spec(self, spec: AppSpec) -> int:
-        """Store `spec` for tasks to refer to; returns its revision: the log index.
+        """Store `spec` for tasks to refer to, and return its revision, which is the log index.
 
-        An entry that stores several specs of one app has the others counted below zero, where no log index is.
+        If one entry stores several specs of an app, the later ones get negative revisions, which cannot collide with a
+        log index.
         """
         revision, number = self.index, 0
         while (spec.name, revision) in self.state.specs:
@@ -345,7 +350,7 @@ class Draft:
         return revision
 
     def change_spec(self, revision: int, spec: AppSpec) -> None:
-        """Store `spec` in the place of the one at `revision`, that differs in nothing that replicas are made of."""
+        """Replace the spec stored at `revision`. The new spec must not differ in anything that affects containers."""
         self._index_awaited((spec.name, revision), self.state.specs.get((spec.name, revision)), spec)
         self._put("specs", (spec.name, revision), spec)
 
@@ -421,7 +426,7 @@ class Draft:
         self.forget_unused_specs(run.owner, [run.revision])
 
     def put_deployment(self, deployment: Deployment) -> None:
-        """Store a deployment, and forget the oldest finished ones beyond REMEMBERED_DEPLOYMENTS."""
+        """Store a deployment, and prune the oldest finished ones beyond `REMEMBERED_DEPLOYMENTS`."""
         self._put("deployments", deployment.id, deployment)
         finished = self.state.get_members(lookups.DEPLOYMENTS_BY_END, True)
         if (excess := len(finished) - REMEMBERED_DEPLOYMENTS) > 0:
@@ -484,7 +489,7 @@ class Draft:
         return by_namespace
 
     def count_use(self) -> Steps[None]:
-        """Update the index of what quotas count, once for all that the draft has written."""
+        """Update the quota usage index, in one pass for everything that the draft has written."""
         rows = frozenset(list_counted_rows(self.before, self.state, self.written))
         if rows and (changed := (yield from compute_changed_uses(self.before, self.state, rows))):
             self.recounted = frozenset(changed)
@@ -500,7 +505,7 @@ class Draft:
         self._put("revoked_tokens", token.id, token)
 
     def add_audit_note(self, note: AuditNote) -> None:
-        """Keep the newest records."""
+        """Append a record to the audit log, dropping the oldest one if the log is full."""
         number = self.state.next_audit_number
         fields = {name: getattr(note, name) for name in AuditNote.__struct_fields__}
         record = AuditRecord(number=number, index=self.index, **fields)

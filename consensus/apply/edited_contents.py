@@ -1,4 +1,7 @@
-"""Finds the manual changes that no spec shows: those of the secrets, config files and volumes in a stack's files."""
+"""Detects manual changes (drift) to a stack's secrets, config files and volume policies.
+
+These changes do not show in the apps' specs, so comparing specs misses them.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +22,13 @@ from consensus.store.state import State
 
 
 def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
-    """Return by service what the next deploy of the files reverts, such as ``secrets.password`` or ``volumes.data``."""
+    """Return, by service, the manual edits that the next deploy of the stack's files would revert.
+
+    Items look like ``secrets.password`` or ``volumes.data``.
+    """
     if (rendering := find_rendering(state, stack)) is None:
         return {}
-    # A failed update explains an earlier version.
+    # Skip services whose update failed, because that explains an older version without a manual edit.
     outdated = {each.service for each in rendering.unapplied if each.kind == "update"}
     edited: dict[str, list[str]] = {}
     for service in sorted(rendering.apps.keys() - outdated):
@@ -37,7 +43,7 @@ def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
 
 
 def renumber_contents(state: State, stack: str, saved: StackContents) -> Rendering | None:
-    """Return the rendering of `saved` with the numbers that its versions have got in the restore that has just run."""
+    """Return the saved rendering, with its secret and config versions renumbered to match the finished restore."""
     if (rendering := saved.rendering) is None:
         return None
     source = rendering.source
@@ -51,7 +57,10 @@ def renumber_contents(state: State, stack: str, saved: StackContents) -> Renderi
 
 
 def _list_edited_volumes(state: State, stack: str, rendering: Rendering) -> Iterator[str]:
-    """Yield the volumes whose policy differs from the files'. Moving one into the pool restarts its services."""
+    """Yield the volumes whose policy differs from the stack's files.
+
+    Moving such a volume into the storage pool restarts its services.
+    """
     for name, request in sorted(rendering.source.volume_policies.items()):
         volume = find_row(state, "volumes", stack, name)
         if volume is not None and volume.type == "local" and not volume.snapshot:
@@ -61,7 +70,7 @@ def _list_edited_volumes(state: State, stack: str, rendering: Rendering) -> Iter
 
 
 def _list_used_versions(state: State, stack: str, service: str) -> Iterator[tuple[str, str, int]]:
-    """Yield the table, name and version of each content that an app has, or is about to get."""
+    """Yield (table, name, version) for each secret and config file that an app uses, or is about to use."""
     if (app := find_row(state, "apps", stack, service)) is None:
         return
     spec = find_coming_spec(state, app)

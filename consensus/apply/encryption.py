@@ -1,4 +1,7 @@
-"""Encryption of the overlay. It can be enabled if every node supports it, and disabled if no policy requires it."""
+"""Applies the command that turns encryption of the overlay network on or off.
+
+It can be enabled only if every node supports it, and disabled only if no network policy requires it.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ def encrypt(draft: Draft, command: EncryptOverlay) -> AnyOutcome:
 
 
 def _requirement(draft: Draft) -> str | None:
-    """Why encryption must stay enabled."""
+    """Return why encryption must stay enabled, or None."""
     requiring = sorted(name for name, policy in draft.state.network_policies.items() if policy.encryption_required)
     if not requiring:
         return None
@@ -31,7 +34,7 @@ def _requirement(draft: Draft) -> str | None:
 
 
 def _obstacle(draft: Draft, encryption: Encryption) -> str | None:
-    """Why encryption cannot be enabled."""
+    """Return why encryption cannot be enabled, or None."""
     for node in sorted(draft.state.nodes.values(), key=lambda node: node.id):
         reason = _missing_on(node, encryption)
         if reason is not None:

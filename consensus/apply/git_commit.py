@@ -1,4 +1,7 @@
-"""Keeps the commit that a git stack reports, and the alert about its runs, in step with its current deploy."""
+"""Keeps a Git-deployed stack's reported commit and pipeline alert in sync with its current deploy.
+
+The commit is stored with fingerprints of the stack's objects. Later differences from them show as drift.
+"""
 
 from __future__ import annotations
 
@@ -30,21 +33,24 @@ from consensus.store.state import State
 
 
 def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
-    """Record the commit of a new current deploy. One from other files leaves the commit, and shows as drift."""
+    """Record the commit of a stack's new current deploy.
+
+    A deploy of files that did not come from Git leaves the commit unchanged, and shows as drift.
+    """
     state, source = draft.state, current.source
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or not (source.commit or source.restores or current.restore):
         return
     row = state.stack_deploys.get(make_deploy_id(stack, current.number))
     if row is not None and not current.restore and row.finished_at_s not in (None, draft.time_s):
-        return  # An upgrade has only recorded an earlier deploy, whose drift stays.
+        return  # An upgrade has merely recorded an earlier deploy, so keep its drift.
     before, objects = pipeline.running_commit, take_fingerprints(state, stack)
     is_of_settings = not (current.restore or source.run_id or source.restores)
     rendering = find_rendering(state, stack) if state.feature_level >= STACK_INTENT else None
     if is_of_settings and rendering is not None:
         objects = _keep_drift(state, stack, rendering, before, objects)
     elif is_of_settings and before is not None and row is not None:
-        # A change of settings leaves the drift of the other services.
+        # A settings change must not hide the drift of the services that it did not change.
         changed = {f"{each.kind}/{each.name}" for each in row.changes}
         objects = {key: each for key, each in before.objects.items() if key not in changed} | {
             key: each for key, each in objects.items() if key in changed or key.startswith("config-file/")
@@ -60,7 +66,7 @@ def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
 def _keep_drift(
     state: State, stack: str, rendering: Rendering, before: DeployedCommit | None, present: Fingerprints
 ) -> Fingerprints:
-    """Return the fingerprints after a change of settings: the present ones, without the manual changes."""
+    """Return the expected fingerprints after a settings change: the current ones, minus manual changes."""
     old, since_s = (present, 0.0) if before is None else (before.objects, before.at_s)
     changed: dict[str, set[str]] = {}
     for row in list_deploys(state, stack):
@@ -81,7 +87,7 @@ def _keep_drift(
     for kind, spec in specs:
         key, rendered = f"{kind}/{short(spec.name)}", take_fingerprint(state, spec)
         fields = dict(present.get(key, rendered))
-        # Scaling and stopping are drift, even where they are no manual change.
+        # Scaling and stopping count as drift, even when they do not count as manual changes.
         for name in {each.partition(".")[0] for each in manual.get(short(spec.name), ())} | {"replicas"}:
             is_open = name == "replicas" and short(spec.name) in rendering.unsized
             is_changed = key not in old or name in changed.get(key, ()) or (before is None and not is_open)
@@ -93,7 +99,7 @@ def _keep_drift(
 
 
 def record_repair(draft: Draft, stack: str) -> None:
-    """Count the commit of an unsuccessful run as deployed if a later deploy runs it, and resolve the run's alert."""
+    """Mark a failed pipeline run's commit as deployed if a later deploy installed it, and resolve its alert."""
     state = draft.state
     pipeline, current = find_stack_pipeline(state, stack), find_current_deploy(state, stack)
     if state.feature_level < STACK_INTENT or pipeline is None or pipeline.installed is None or current is None:
@@ -102,7 +108,7 @@ def record_repair(draft: Draft, stack: str) -> None:
     if run is None or run.commit is None or run.ended_at_s is None or not _is_repaired(state, run, current):
         return
     draft.put(replace(run, deployed_by=current.number))
-    # The run's own time decides who may deploy its commit again with the owner's permissions.
+    # Keep the run's own time, because it decides who may redeploy its commit with the owner's permissions.
     deployed = DeployedCommit(commit=run.commit, at_s=run.ended_at_s, objects=pipeline.installed.objects)
     draft.put(replace(pipeline, deployed=deployed, installed=replace(pipeline.installed, is_rollback=False)))
     if (checkpoint := state.last_deploys.get(stack)) is not None and checkpoint.is_of_run:
@@ -117,11 +123,13 @@ def _is_repaired(state: State, run: PipelineRun, current: CurrentDeploy) -> bool
         return False
     own = next((row for row in list_deploys(state, run.namespace) if row.source.run_id == run.id), None)
     if own is None:
-        # The run has failed before its deploy, or that was pruned. Only a commit that is new to the stack proves more.
+        # The run failed before its deploy, or that deploy was pruned. Then only a commit that is new to the stack
+        # proves a repair.
         deployed = state.pipelines[run.pipeline].deployed
         return current.created_at_s > run.created_at_s and (deployed is None or deployed.commit.hash != run.commit.hash)
     if own.status is StackDeployStatus.SUCCEEDED:
-        # A chart's hook fails after the deploy, and only a new run repeats it. A run that has timed out ends before.
+        # If the run ended after its deploy, a Helm hook failed, which only a new run repeats. If it ended before, it
+        # merely timed out.
         return (own.finished_at_s or 0.0) > (run.ended_at_s or 0.0)
     return current.number > own.number
 

@@ -1,4 +1,7 @@
-"""Global apps. The leader decides which nodes run a replica. Each of these nodes has a slot of its own."""
+"""Applies the placement of global apps, which run one replica per node, like a DaemonSet.
+
+The leader chooses the nodes. Each chosen node gets its own replica slot.
+"""
 
 from __future__ import annotations
 

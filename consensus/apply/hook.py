@@ -1,4 +1,7 @@
-"""Hooks of deployments. Each hook is a run of the deployment, so that its logs survive changes of the app."""
+"""Starts and stops deployment hooks: one-off commands that run around a rollout or rollback.
+
+Each hook is stored as a run owned by the deployment, so that its logs survive changes to the app.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from consensus.model.namespace import split
 from consensus.model.run import JobRunStatus
 
 _FORMER_TIMEOUT_S = 600.0
-"""The default of version 0.5, whose nodes must apply an entry with the same result."""
+"""Version 0.5's default hook timeout, kept so that its nodes apply an entry with the same result."""
 _OWN = (
     "health_check",
     "startup_check",
@@ -33,7 +36,7 @@ _OWN = (
     "reschedule_after",
     "autoscale",
 )
-"""The fields of the app's spec that concern only replicas, and are reset for a hook."""
+"""The app spec fields that concern only replicas, and are reset to their defaults for a hook."""
 
 
 def begin_hook(draft: Draft, app: App, deployment: Deployment, name: str) -> Deployment:
@@ -69,7 +72,7 @@ def _spec(base: AppSpec, hook: Hook, deployment: Deployment) -> AppSpec:
 
 
 def _without_own_volumes(spec: AppSpec) -> AppSpec:
-    """`spec` without the volumes that each replica has for itself. They stay with their replicas."""
+    """Return `spec` without its per-replica volumes, which stay with their replicas."""
     if not spec.has_own_volumes:
         return spec
 

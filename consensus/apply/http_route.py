@@ -1,4 +1,4 @@
-"""Routes of apps: each domain and path belongs to one app."""
+"""Validates the HTTP routes of apps. Each combination of domain and path belongs to one app."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from consensus.queries.domains import (
 
 
 def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
-    """Refuse to publish a port at which the nodes answer domains. An app without domains may keep one that it has."""
+    """Return a refusal if the spec publishes a port on which the nodes serve domains.
+
+    An app without routes may keep such a port if it already has it.
+    """
     state = draft.state
     if not (spec.routes or has_domains(state)):
         return None
@@ -40,7 +43,10 @@ def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
 
 
 def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
-    """Whether `route` takes requests from a namespace beyond the user's. An app keeps the routes that it has."""
+    """Return whether `route` would take requests from a namespace outside the user's permissions.
+
+    Routes that the app already has are exempt.
+    """
     state = draft.state
     if draft.reach is None or state.feature_level < DOMAINS_OF_NAMESPACES:
         return False
@@ -50,7 +56,11 @@ def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
 
 
 def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
-    """Refuse a route that another app has, a domain of the API or another tenant, and a missing secret."""
+    """Return a refusal if a route is taken, uses a reserved domain, or needs something that does not exist.
+
+    The API's domain and other tenants' domains are reserved. A route may need a certificate, a secret or a login
+    domain.
+    """
     if not spec.routes:
         return None
     state = draft.state
@@ -73,7 +83,7 @@ def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             )
         if route.tls not in (AUTO, OFF) and not exists(state, spec.namespace, route.tls):
             return invalid(f"{place}.tls: certificate {route.tls!r} does not exist in namespace {spec.namespace!r}")
-        # Below the level, the proposer refuses the command with a better reason.
+        # Below this feature level, the proposer refuses the command with a better message.
         if route.login_groups and state.feature_level >= ROUTE_LOGINS and get_api_domain(state) is None:
             return conflict(
                 f"{place}.login: users log in at the dashboard's domain, and it has none; an admin can set one with"

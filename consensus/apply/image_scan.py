@@ -1,4 +1,4 @@
-"""Results of image scans."""
+"""Stores the results of image vulnerability scans."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from consensus.model.image_scan import ImageScan, severity_counts
 from consensus.outcomes import AnyOutcome, Done
 
 REMEMBERED = 1000
-"""The most results. Those of running images are renewed with each update of the database, so that the oldest results
-are of images that nothing uses."""
+"""Maximum number of stored scan results. The oldest is evicted first.
+
+Running images are rescanned on each update of the vulnerability database, so the oldest results belong to unused
+images.
+"""
 
 
 def record(draft: Draft, command: RecordImageScan) -> AnyOutcome:

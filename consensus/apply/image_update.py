@@ -1,4 +1,7 @@
-"""New images of apps with `image_updates`. The draft creates and deletes the rows with their apps."""
+"""Applies automatic image updates for apps with `image_updates`: records new images and deploys them.
+
+`Draft` creates and deletes the `ImageCheck` rows together with their apps.
+"""
 
 from __future__ import annotations
 

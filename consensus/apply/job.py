@@ -1,4 +1,4 @@
-"""Jobs: changes by users, and the leader's decisions about their runs."""
+"""Applies commands for batch and cron jobs: users' changes, and the leader's decisions about their runs."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = N
 
 
 def _revision_of_run(draft: Draft, job: Job) -> int:
-    """The spec for a run that begins now: the job's, or one of its own with the newest secrets and configs."""
+    """Return the spec revision for a new run: the job's, or a new one pinned to the newest secrets and configs."""
     spec = draft.state.specs[job.name, job.revision]
     versions = newest_versions(draft.state, spec)
     return draft.put_spec(pinned(spec, versions)) if versions else job.revision
@@ -119,7 +119,7 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
         before.spec.time_zone,
         before.spec.suspended,
     ):
-        # Due times of the new schedule before this change must not start runs.
+        # Do not start runs for times at which the new schedule would have been due before this change.
         job = replace(job, scheduled_until_s=draft.time_s, skipped="")
     draft.put_job(job)
     draft.forget_unused_specs(job.name, [before.revision])
@@ -145,7 +145,10 @@ def _active(draft: Draft, job: Job) -> list[Run]:
 
 
 def _make_way(draft: Draft, job: Job) -> str:
-    """Apply the concurrency policy before a new run: why it cannot begin, or "". With `replace`, active runs stop."""
+    """Enforce the concurrency policy before a new run. Return why the run cannot start, or "".
+
+    With the policy `replace`, this stops the active runs.
+    """
     active = _active(draft, job)
     if active and job.spec.concurrency_policy == "forbid":
         return f"run {active[0].id} goes on, and concurrency_policy is forbid"
@@ -168,8 +171,11 @@ def trigger(draft: Draft, command: TriggerJob) -> AnyOutcome:
 
 
 def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
-    """Begin or skip a run that is due. A due time that has been handled already, such as by a previous leader, is
-    ignored. So is one of a job that a deploy has just given a new version to hold: it stays due."""
+    """Start or skip a scheduled run.
+
+    A due time that was already handled, for example by a previous leader, is ignored. If a deploy is holding back the
+    job's new version, nothing happens and the run stays due.
+    """
     job = draft.state.jobs.get(command.job)
     if job is None:
         return not_found("job", command.job)
@@ -194,12 +200,12 @@ def release(draft: Draft, command: ReleaseJob) -> AnyOutcome:
 
 
 def _no_room(draft: Draft, job: Job) -> str:
-    """Why the tenant's quotas or its suspension do not allow a run; "" if they do."""
+    """Return why the tenant's quotas or its suspension forbid another run, or "" if they allow it."""
     tenant = draft.state.find_tenant(job.spec.namespace)
     if tenant is not None and tenant.suspended:
         return f"tenant {tenant.id!r} is suspended"
     if not count_active_runs(draft.state, job):
-        return ""  # The first run counts already.
+        return ""  # The first run is already counted against the quota.
     exceeded = describe_overdraft(draft.state, job.spec.namespace, compute_run_use(job))
     return f"this exceeds a quota: {exceeded}" if exceeded else ""
 

@@ -1,4 +1,7 @@
-"""Join tokens. Expired ones are deleted when the next one is created."""
+"""Applies commands that create and use the tokens with which nodes join the cluster.
+
+Expired tokens are deleted when the next token is created.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""OpenID Connect providers, and the groups and tenants of their users.
+"""Applies commands for OpenID Connect login providers, and syncs their users' groups and tenants.
 
-A provider governs its users' places in the groups and tenants that its mappings name. It leaves other places alone.
+A provider controls its users' membership in the groups and tenants that its mappings name. It leaves other memberships
+alone.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from consensus.queries.provider_users import find_account, find_provider
 from consensus.store.state import State
 
 _MAX_STEM_LENGTH = 26
-"""Leaves room for a number and the provider's name."""
+"""Maximum length of a generated username's stem, leaving space for a number and the provider's name."""
 
 
 def create(draft: Draft, command: CreateLoginProvider) -> AnyOutcome:
@@ -38,13 +39,13 @@ def create(draft: Draft, command: CreateLoginProvider) -> AnyOutcome:
 
 
 def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
-    """New mappings hold at once, by the groups that each user had at the last login."""
+    """Update a provider, and apply its new mappings immediately, using each user's groups at the last login."""
     old, new = draft.state.login_providers.get(command.row.name), command.row
     if old is None:
         return not_found("login provider", new.name)
     if (refusal := _check(draft.state, new)) is not None:
         return refusal
-    # The recorded groups mean nothing if they would now come from elsewhere.
+    # The recorded groups are meaningless if the issuer or the groups claim has changed.
     has_same_source = (old.issuer, old.groups_claim) == (new.issuer, new.groups_claim)
     for account in _list_accounts(draft.state, old):
         matched = new.match(account.provider_groups) if has_same_source else []
@@ -53,7 +54,7 @@ def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
 
 
 def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
-    """The provider's users are suspended, not deleted: a new provider with the same issuer finds them again."""
+    """Delete a provider and suspend its users. A new provider with the same issuer finds them again."""
     if (provider := draft.state.login_providers.get(command.name)) is not None:
         for account in _list_accounts(draft.state, provider):
             _assign(draft, account, [], governed=provider.mappings)
@@ -61,7 +62,10 @@ def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
 
 
 def record_login(draft: Draft, command: RecordProviderLogin) -> AnyOutcome:
-    """Done also if no mapping admits the person, because a refusal would undo their suspension."""
+    """Record a login, and create or update the user according to the provider's mappings.
+
+    This succeeds even if no mapping matches, because a refusal would roll back the user's suspension.
+    """
     provider = find_provider(draft.state, command.issuer)
     if provider is None:
         return not_found("login provider with the issuer", command.issuer)
@@ -104,7 +108,7 @@ def _list_accounts(state: State, provider: LoginProvider) -> list[ProviderUser]:
 
 
 def _create_user(draft: Draft, provider: LoginProvider, command: RecordProviderLogin) -> str:
-    """Return the id of a new user: ``ann@company``, or ``ann-2@company`` if somebody else has that name."""
+    """Create a user and return its id: ``ann@company``, or ``ann-2@company`` if that name is taken."""
     words = re.findall(r"[A-Za-z0-9][A-Za-z0-9._-]*", command.name.partition("@")[0])
     stem = "-".join(words)[:_MAX_STEM_LENGTH] or "user"
     names = (f"{stem}{f'-{number}' if number > 1 else ''}@{provider.name}" for number in itertools.count(1))
@@ -120,9 +124,9 @@ def _create_user(draft: Draft, provider: LoginProvider, command: RecordProviderL
 def _assign(
     draft: Draft, account: ProviderUser, matched: Sequence[GroupMapping], *, governed: Sequence[GroupMapping]
 ) -> None:
-    """Give the user the places of `matched`, and take away the other places of `governed`.
+    """Grant the user the memberships in `matched`, and revoke the other memberships in `governed`.
 
-    Without a match, the user is suspended. Any loss ends the user's sessions.
+    If nothing matched, the user is suspended. Losing any membership ends the user's sessions.
     """
     has_lost_group = _assign_groups(draft, account.user_id, matched, governed)
     has_lost_tenant = _assign_tenants(draft, account.user_id, matched, governed)
@@ -136,7 +140,7 @@ def _assign(
 def _assign_groups(
     draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]
 ) -> bool:
-    """Return whether the user has lost a group."""
+    """Sync the user's group memberships, and return whether any was removed."""
     wanted, has_lost = {mapping.group for mapping in matched}, False
     for name in sorted({mapping.group for mapping in governed if mapping.group in draft.state.groups}):
         group = draft.state.groups[name]
@@ -151,7 +155,7 @@ def _assign_groups(
 def _assign_tenants(
     draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]
 ) -> bool:
-    """Return whether the user has lost a tenant, or the higher role in one."""
+    """Sync the user's tenant memberships, and return whether any was removed or downgraded."""
     wanted: dict[str, TenantRole] = {}
     for mapping in matched:
         if wanted.get(mapping.tenant) != "operator":

@@ -1,4 +1,4 @@
-"""The manual changes of a stack: how its running specs differ from the rendered ones."""
+"""Detects a stack's manual changes (drift): how its live specs differ from those rendered from its files."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
 DELETED = "deleted"
-"""Stands in for the fields of a service that a user has deleted."""
+"""Reported in place of the changed fields if a user has deleted the service."""
 
 
 def follow_newest(spec: W) -> W:
@@ -36,7 +36,7 @@ def follow_newest(spec: W) -> W:
 
 
 def normalize(spec: W) -> W:
-    """Return `spec` without what the cluster adds to it: image digests and versions of secrets and config files."""
+    """Return `spec` without the values that the cluster fills in: image digests, secret and config versions."""
     spec = replace(follow_newest(spec), image_digest="", image_architectures=[])
     spec = spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))
     return upgraded(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
@@ -55,7 +55,7 @@ def list_changed_fields(old: W, new: W) -> list[str]:
 def map_manual_changes(state: State, stack: str, rendering: Rendering | None = None) -> dict[str, list[str]]:
     """Return the manually changed fields by service. `rendering` defaults to the stored one.
 
-    Stopping a service does not count, and neither does a replica count that the files and settings leave open.
+    Stopping a service does not count, and neither does scaling if the files and settings specify no replica count.
     """
     rendering = rendering or find_rendering(state, stack)
     return {} if rendering is None else {name: fields for name, fields in _compare(state, stack, rendering) if fields}

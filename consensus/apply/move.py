@@ -1,4 +1,7 @@
-"""Moves of running replicas to other nodes. A move is complete when the old replica is deleted."""
+"""Applies commands that move a running replica to another node.
+
+A move starts a replacement on the target node, and is complete when the old replica is deleted.
+"""
 
 from __future__ import annotations
 

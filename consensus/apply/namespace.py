@@ -1,4 +1,4 @@
-"""Isolation of namespaces: specs cannot refer to objects of other namespaces, and objects stay in theirs."""
+"""Enforces namespace isolation: specs cannot use other namespaces' objects, and objects cannot move."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from consensus.outcomes import Refusal, conflict
 
 
 def moved(name: str, before: WorkloadSpec, after: WorkloadSpec) -> Refusal | None:
-    """A refusal if `after` is in another namespace than `before`."""
+    """Return a refusal if `after` is in a different namespace from `before`."""
     if before.namespace == after.namespace:
         return None
     return conflict(f"namespace: {name!r} is in {before.namespace!r}; to move it, delete it and create it again")
 
 
 def foreign(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
-    """A refusal if `spec` uses a volume or a service of another namespace."""
+    """Return a refusal if `spec` uses a volume or a service of another namespace."""
     state = draft.state
     for mount in spec.all_volumes:
         volume = state.volumes.get(mount.name)

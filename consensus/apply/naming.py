@@ -1,9 +1,10 @@
-"""Turns the names in a command into keys of rows (see `consensus.store.names`).
+"""Resolves the user-facing names in a command to row keys (see `consensus.store.names`).
 
-This happens when the command is applied, from the state at that moment, so two creations at once cannot get one key.
+This happens when the command is applied, against the state at that moment, so two concurrent creations cannot get the
+same key.
 
 In a spec, a bare name means a row of the spec's own namespace. Volumes, secrets, config files and the app's services
-must be in it; apps in `depends_on`, and apps and services in `service_affinity`, may be in another namespace:
+must be in that namespace. Apps in `depends_on`, and apps and services in `service_affinity`, may be in another one:
 ``shop/web``.
 """
 
@@ -36,11 +37,14 @@ Change = Callable[[str], str]
 
 
 class _Misplaced(Exception):
-    """A name is given with a namespace in which the row cannot be. The message names the field."""
+    """A name specifies a namespace that is not allowed there. The message names the field."""
 
 
 def resolved(draft: Draft, command: commands.AnyCommand) -> commands.AnyCommand | Refusal:
-    """`command` with keys for names. While a node of an older version may be in the cluster, each name is its key."""
+    """Return `command` with its names resolved to row keys, or a refusal if a name is in the wrong namespace.
+
+    While the cluster may contain nodes without per-namespace names, each name is its own key.
+    """
     if draft.state.feature_level < NAMES_PER_NAMESPACE:
         return command
     naming = _NAMING.get(type(command))
@@ -53,7 +57,7 @@ def resolved(draft: Draft, command: commands.AnyCommand) -> commands.AnyCommand 
 
 
 def placed(name: str, namespace: str) -> tuple[str, str]:
-    """The namespace and the bare name of a new row. Raises ValueError where `name` has another namespace."""
+    """Return (namespace, bare name) for a new row. Raises `ValueError` if `name` has a conflicting namespace."""
     given, bare = split(name)
     if given is not None and namespace not in (DEFAULT, given):
         raise ValueError(f"namespace: expected {given!r}, as in the name, or none, got {namespace!r}")
@@ -61,7 +65,7 @@ def placed(name: str, namespace: str) -> tuple[str, str]:
 
 
 def _new(state: State, name: str, namespace: str, *tables: str) -> dict[str, str]:
-    """The fields `name` and `namespace` of a new row."""
+    """Return the values of the `name` (its key) and `namespace` fields for a new row."""
     try:
         namespace, bare = placed(name, namespace)
     except ValueError as error:
@@ -70,7 +74,7 @@ def _new(state: State, name: str, namespace: str, *tables: str) -> dict[str, str
 
 
 def _own(state: State, namespace: str, field: str, reference: str, table: str) -> str:
-    """The key of a row that must be in `namespace`. Raises _Misplaced."""
+    """Resolve a reference to a row that must be in `namespace`. Raises `_Misplaced` otherwise."""
     given, name = split(reference)
     if given not in (None, namespace):
         raise _Misplaced(f"{field}: expected a name in namespace {namespace!r}, got {reference!r}")
@@ -83,7 +87,7 @@ def _referred(draft: Draft, namespace: str, table: str) -> Change:
 
 
 def _spec(draft: Draft, spec: W, **named: str) -> W:
-    """`spec` with the fields of `named`, and with keys for all names that it refers to."""
+    """Return `spec` with the fields in `named` replaced, and with all its references resolved to keys."""
     state, spec = draft.state, replace(spec, **named)
     namespace = spec.namespace
     places = {
@@ -161,7 +165,7 @@ def _volume(draft: Draft, command: commands.CreateVolume) -> commands.AnyCommand
 
 
 def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.AnyCommand:
-    """A schedule is in its volume's namespace. `apply` refuses one whose volume does not exist."""
+    """Resolve a new backup schedule's name in its volume's namespace. The handler refuses a missing volume."""
     spec, state = command.spec, draft.state
     namespace = map_namespaces(state, "volumes")(spec.volume)
     if namespace is None:
@@ -170,7 +174,7 @@ def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.
 
 
 def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> commands.AnyCommand:
-    """The new volume must be in the schedule's namespace."""
+    """Resolve an updated backup schedule's volume, which must be in the schedule's namespace."""
     spec, state = command.spec, draft.state
     namespace = map_namespaces(state, "backup_schedules")(spec.name)
     if namespace is None:
@@ -222,14 +226,17 @@ _NAMING: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyComm
     commands.CreateConfigFile: _named_row,
     commands.CreateCertificate: _named_row,
 }
-"""Commands that name new rows, or hold specs with references. So do commands that are a CreateRow; all others have keys
-already."""
+"""The resolver for each command that names new rows or holds specs with references.
+
+`CreateRow` commands are resolved generically. All other commands already contain keys.
+"""
 
 
 def as_written(state: State, spec: W, *, pins: bool = False) -> W:
-    """`spec` of a stored row as a user would write it, with names for keys: the inverse of `resolved`.
+    """Return a stored `spec` as a user would write it, with keys turned back into names. Inverts `resolved`.
 
-    With `pins`, it keeps the versions of secrets and configs that the cluster chose, for a return to them.
+    If `pins` is true, keep the secret and config versions that the cluster chose, so that a rollback can return to
+    them.
     """
     namespace = spec.namespace
 

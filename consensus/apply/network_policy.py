@@ -1,4 +1,4 @@
-"""Network policies. Each node enforces the policies in its replica of the state."""
+"""Applies commands that create and update network policies. Each node enforces them from its replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes: joining, status, maintenance, labels, reports and removal."""
+"""Applies node commands: joining, status changes, maintenance, labels, reports and removal."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _HEALTH_WORD = {
 
 
 def health_word(node: Node) -> str:
-    """A node's status in the words of the health endpoints and events."""
+    """Return a node's health as shown by health endpoints and events, such as healthy or degraded."""
     word = _HEALTH_WORD[node.status]
     return "degraded" if word == "healthy" and node.obstacle is not None else word
 
@@ -64,7 +64,7 @@ def _too_old(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOutcome | None:
 
 
 def _refuse_floating(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
-    """Refuse a node at a floating address: calls for that node would reach whichever holds it."""
+    """Refuse a node that advertises a floating address, as calls to it would reach whichever node holds that."""
     if facts.address not in draft.state.addresses:
         return None
     return conflict(f"{facts.address} is a floating address; set --advertise to the machine's own address")
@@ -89,7 +89,7 @@ def add(draft: Draft, command: AddNode) -> AnyOutcome:
         and node.status is NodeStatus.READY
     ]
     if members_there:
-        # All nodes must name the same one, because the message is part of the replicated state.
+        # Pick the node deterministically, because the message is part of the replicated state.
         return conflict(f"node {min(members_there)!r} is a member at {place[0]}:{place[1]} already")
     draft.put_node(
         Node(
@@ -108,7 +108,7 @@ def add(draft: Draft, command: AddNode) -> AnyOutcome:
 
 
 def _labels_of_machine(draft: Draft, node_id: str) -> dict[str, str]:
-    """Those of the cloud machine that joined as the node."""
+    """Return the labels of the cloud machine that joined as this node, if any."""
     machines = sorted(draft.state.cloud_machines.values(), key=lambda machine: machine.name)
     return next((machine.node_labels for machine in machines if machine.node_id == node_id), {})
 
@@ -124,7 +124,7 @@ def start(draft: Draft, command: StartNode) -> AnyOutcome:
         return refusal
     started = replace(node, boot_id=command.boot_id, facts=command.facts, overlay=None, taken_ports=(), host_paths={})
     draft.put_node(started)
-    # Any other node has its reports accepted, and a newer one may have overtaken this command.
+    # Only for a lost node: other nodes' task reports are accepted, and one may be newer than this command.
     for task_id in command.not_serving if node.status is NodeStatus.LOST else ():
         task = draft.state.tasks.get(task_id)
         if task is not None and task.node_id == node.id and task.status.serves:
@@ -291,7 +291,7 @@ def mark_unreachable(draft: Draft, command: MarkUnreachable) -> AnyOutcome:
         return Done()
     condition = NodeCondition(kind=ConditionKind.UNREACHABLE, message=command.message, since_s=draft.time_s)
     _set_conditions(draft, node, (*conditions, condition))
-    # They were assigned before the leader noticed the fault.
+    # Reschedule the tasks that were assigned to the node before the leader noticed the fault.
     for task in sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id):
         if task.wanted and task.status.state <= TaskState.ASSIGNED and _may_run_twice(draft.state, task):
             release(draft, task)
@@ -299,7 +299,7 @@ def mark_unreachable(draft: Draft, command: MarkUnreachable) -> AnyOutcome:
 
 
 def _may_run_twice(state: State, task: Task) -> bool:
-    """Return whether another node can take a task that its node may have started without reporting it."""
+    """Return whether a task is safe to reschedule, even if its node has started it without reporting that."""
     app = state.apps.get(task.app)
     if app is None or task.run or app.spec.is_global or is_migration(state, app):
         return False

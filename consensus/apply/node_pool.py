@@ -1,4 +1,4 @@
-"""Node pools."""
+"""Applies commands for node pools: groups of cloud machines that the cluster scales automatically."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def delete(draft: Draft, command: DeleteNodePool) -> AnyOutcome:
 
 
 def report(draft: Draft, command: ReportNodePool) -> AnyOutcome:
-    """Emits an event if the message changes."""
+    """Store a node pool's status report, and emit an event if its message has changed."""
     new, name = command.report, command.report.name
     if name not in draft.state.node_pools:
         return not_found("node pool", name)

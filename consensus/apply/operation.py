@@ -1,4 +1,8 @@
-"""Operations that have no other row, and the start of those that have waited for their turn."""
+"""Applies the commands that queue long-running operations, so that conflicting ones do not overlap.
+
+An `Operation` row acts as the lock for an operation that has no other row in the state. It waits until no conflicting
+operation is in progress.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Applies log entries. Commands of users have idempotency keys, conditions (If-Match), permissions and audit notes.
+"""Applies one log entry, with the checks and bookkeeping that a user's request (its *origin*) needs.
 
-Idempotency keys are kept for `ONCE_TTL_S`, but at most `draft.MAX_ONCE` of them. A refused command has changed nothing,
-so its key can be used again.
+These are idempotency keys, preconditions (If-Match), permissions, quotas and audit notes.
+
+Idempotency keys are kept for `ONCE_TTL_S`, up to `draft.MAX_ONCE` of them. A refused command has changed nothing, so
+its key can be used again.
 """
 
 from __future__ import annotations
@@ -39,13 +41,16 @@ OVERTAKEN = conflict("a concurrent request has changed the same object")
 
 
 def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
-    """Return the draft to commit, and the outcome. A refused command only leaves an audit note."""
+    """Apply an entry, and return the draft to commit and the outcome.
+
+    A refused command changes nothing, except that a user's command leaves an audit note.
+    """
     origin = draft.origin = entry.origin
     if origin is None:
         outcome = _worded(draft, apply_command(draft, entry.command))
         yield from draft.count_use()
-        # What the leader does keeps apps as their users want them, so only its scaling and its new replicas can exceed
-        # a quota. What nodes build and deploy for users can, too.
+        # The leader only maintains what users asked for, so only its scaling and its new volume replicas can exceed a
+        # quota. So can the images and deploys of users' builds and pipelines.
         if type(entry.command) in (ScaleApp, AddReplica, PushImage, DeployPipelineRun):
             outcome = overdraft(draft) or outcome
         if isinstance(outcome, Refusal):
@@ -56,7 +61,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     if remembered is not None:
         return draft, remembered
     if not holds(draft.state, origin.premises):
-        # No audit note: the request is decided again, and that attempt leaves one.
+        # No audit note: the request is evaluated again, and that attempt leaves one.
         return draft, OVERTAKEN
     broken = _revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
     if broken is None and isinstance(entry.command, Batch):
@@ -88,7 +93,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
 
 
 def _track(draft: Draft) -> None:
-    """Update the rows that follow from the whole entry."""
+    """Update the derived rows that depend on everything that the entry has written."""
     ownership.track(draft)
     restore.track(draft)
     data_transfer.track(draft)
@@ -98,7 +103,7 @@ def _track(draft: Draft) -> None:
 
 
 def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:
-    """Apply `command` if all rows that it affects are within `reach`.
+    """Apply `command` if all rows that it affects are within `reach`, the user's permitted scope.
 
     Each command of a batch is checked after those before it have been applied.
     """
@@ -115,7 +120,7 @@ def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | Non
 
 
 def _each_within(reach: Sequence[Reach | None]) -> batch.Apply:
-    """Applies the commands of a batch one after the other, each within its own reach."""
+    """Return a function that applies a batch's successive commands, each within its own permission scope."""
     reaches = iter(reach)
     return lambda draft, part: _apply_within(draft, part, (next(reaches),))
 
@@ -139,7 +144,7 @@ def _remembered(draft: Draft, origin: Origin) -> AnyOutcome | None:
 
 
 def _revoked(state: State, origin: Origin) -> Refusal | None:
-    """A refusal if the credentials have ended since the request was authorised, which may be long ago."""
+    """Return a refusal if the request's credentials were revoked after it was authorised, maybe long ago."""
     if state.has_revoked(origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version):
         return Refusal(code=RefusalCode.DENIED, message="the credentials of this request were revoked meanwhile")
     if origin.run_id and not state.is_attempt_running(origin.run_id, origin.run_attempt):
@@ -160,7 +165,7 @@ def check_guard(state: State, guard: Guard | None) -> Refusal | None:
 
 
 def make_premise(state: State, table: str, key: str) -> Guard:
-    """Return the condition that a row is as in `state`, or is still missing."""
+    """Return a precondition that a row is unchanged from `state`, or is still missing."""
     row = getattr(state, table).get(key)
     return Guard(table, key, "" if row is None else digest_row(row))
 

@@ -1,4 +1,8 @@
-"""Keeps the owners of objects: from the creation of an object, and when a user leaves."""
+"""Maintains the owners of objects that act automatically, such as pipelines and backup schedules.
+
+Such an object (a *delegate*) acts with its owner's permissions. Its creator becomes its owner, and it is reassigned or
+stopped when that user is deleted. *Power over nodes* means privileged access to the hosts, and is granted separately.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ _KIND_OF_TABLE = {table: kind for kind, table in OWNED_TABLES.items()}
 
 
 def track(draft: Draft) -> None:
-    """Give the objects that the entry has created to its user, and forget the owners of deleted ones."""
+    """Make the entry's user the owner of the objects that it created, and drop the owners of deleted objects."""
     if draft.state.feature_level < OWNERS:
         return
     for table, written in list(draft.written):
@@ -38,7 +42,7 @@ def track(draft: Draft) -> None:
 
 
 def _is_gone(state: State, kind: DelegateKind, key: str) -> bool:
-    # The rollback of a deployment may turn an app's image updates on again, without a user.
+    # Keep the owner while the app exists: a rollback may turn its image updates on again, without a user.
     return key not in getattr(state, OWNED_TABLES[kind]) if kind != "export" else not find_delegate(state, kind, key)
 
 
@@ -47,14 +51,14 @@ def _list_written(draft: Draft) -> Iterator[Delegate]:
     for table, key in draft.written:
         found = None
         if table == "deployments":
-            # The app gets its new spec later, when no user is at hand.
+            # Record the owner now, because the app gets its new spec later, without a user.
             deployment = state.deployments.get(key)
             if deployment is not None and deployment.change.spec is not None and key not in draft.before.deployments:
                 found = describe_image_updates(state, replace(deployment.change.spec, name=deployment.app))
         elif table == "settings":
             found = find_delegate(state, "export", key.partition(".")[0])
         elif table == "pipelines" and key in draft.before.pipelines:
-            continue  # An edit gives a pipeline neither an owner nor power.
+            continue  # Editing a pipeline changes neither its owner nor its power over nodes.
         elif table in _KIND_OF_TABLE:
             found = find_delegate(state, _KIND_OF_TABLE[table], key)
         if found is not None:
@@ -82,7 +86,7 @@ def _note_write(draft: Draft, origin: Origin, delegate: Delegate) -> None:
 
 
 def _find_grantor(state: State, origin: Origin) -> Person:
-    """Return whose power over nodes a request has used. A run has that of whoever has granted it to the stack."""
+    """Return the user whose node privileges a request used. For a pipeline run, that is whoever granted them."""
     run = state.pipeline_runs.get(origin.run_id)
     stack = None if run is None else find_delegate(state, "pipeline", run.pipeline)
     ownership = None if stack is None else owners.find_ownership(state, stack)
@@ -91,7 +95,7 @@ def _find_grantor(state: State, origin: Origin) -> Person:
 
 
 def settle_power(draft: Draft, pipeline: Pipeline) -> None:
-    """After a successful run, keep a provisional grant only if what was deployed has power over nodes."""
+    """After a successful run, keep a provisional grant of node privileges only if the deployed specs need it."""
     row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None and row.node_power is not None and row.node_power.provisional:
         is_used = any(list_powers(draft.state, spec) for spec in list_deployed(draft.state, pipeline))
@@ -99,10 +103,10 @@ def settle_power(draft: Draft, pipeline: Pipeline) -> None:
 
 
 def plan_leaving(state: State, user_id: str, *, heir: str, deleter: str) -> Iterator[tuple[Delegate, Ownership]]:
-    """Yield what acts for a user, each with its ownership after the user's deletion.
+    """Yield each object that acts for a user, with the ownership that it gets when that user is deleted.
 
-    `heir` gets all of it. Without an heir, `deleter` gets what stays within the cluster and has no power over nodes.
-    Both are ids of users, or "".
+    `heir` inherits all of them. Without an heir, `deleter` inherits those that stay within the cluster and have no
+    power over nodes. Both are user ids, or "".
     """
     for delegate in list_delegates(state):
         row = owners.find_ownership(state, delegate)
@@ -123,13 +127,13 @@ def _pass_choices(row: Ownership, user_id: str, heir: str) -> Ownership:
 
 
 def release(draft: Draft, user_id: str, heir: str) -> None:
-    """Pass on or stop what acts for a user who is being deleted. A later user of the same name inherits nothing."""
+    """Reassign or stop the objects that act for a deleted user. A later user of that name inherits nothing."""
     if draft.state.feature_level < OWNERS:
         return
     deleter = "" if draft.origin is None else draft.origin.user_id
     for _, row in list(plan_leaving(draft.state, user_id, heir=heir, deleter=deleter)):
         draft.put(row)
-    # What remains are rows of apps and jobs that act by themselves no longer.
+    # The remaining rows belong to apps and jobs that no longer act automatically.
     for _, row in sorted(draft.state.ownerships.items()):
         left = _pass_choices(row, user_id, heir)
         if user_id in row.user_ids:

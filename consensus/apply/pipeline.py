@@ -1,4 +1,4 @@
-"""Pipelines: their settings, and what begins their runs."""
+"""Applies commands for CI/CD pipelines: their settings, and the triggers that start their runs."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from consensus.store.names import find_key
 from consensus.store.state import State
 
 DELIVERIES = 50
-"""How many ids of requests to a webhook are remembered."""
+"""Number of webhook delivery ids that are kept to detect duplicates."""
 
 
 _MOST_READ_PATHS = 200
@@ -61,24 +61,24 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
         return not_found("pipeline", command.name)
     if known.preview_of is not None:
         return _refuse_preview(known.preview_of)
-    # A client of an earlier version drops the field when it writes back what it has read.
+    # An older client drops this field when it writes back what it has read.
     if known.spec.stack_config is not None and command.spec.stack_config is None:
         return invalid(f"stack_config: required, because pipeline {short(known.name)!r} deploys a stack")
     if known.spec.stack_config is None and command.spec.stack_config is not None:
         return invalid(f"stack_config: expected none, because pipeline {short(known.name)!r} was not made for a stack")
     row = replace(known, spec=command.spec, author_rights=command.author_rights, owner=command.owner)
     if not command.only_variables:
-        # Only the owner may deploy the commits from before this time again.
+        # Commits from before this time can be redeployed only by the owner.
         row = replace(row, updated_at_s=draft.time_s)
     if draft.state.feature_level >= OWNERS:
         row = _keep_owner(draft, known, row)
     if row.spec.trigger_config != known.spec.trigger_config:
-        # Due times of the new schedule before this change must not begin runs.
+        # Do not start runs for times at which the new schedule would have been due before this change.
         row = replace(row, scheduled_until_s=draft.time_s)
     refusal = _unknown_secret(draft, row)
     if refusal is not None:
         return refusal
-    # The new settings may have mended the polls, or ended them.
+    # Clear the poll error: the new settings may have fixed or disabled polling.
     _put_poll_error(draft, row, "")
     if row.owner != known.owner:
         _cancel_chosen_commits(draft, row.name)
@@ -87,7 +87,10 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
 
 
 def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
-    """Return the pipeline after an edit, which never raises its rights. `edited` has the rights of the editor."""
+    """Return the edited pipeline, ensuring that an edit never raises the pipeline's permissions.
+
+    `edited` carries the editor's permissions.
+    """
     state, editor = draft.state, edited.owner
     rights = find_least(known.author_rights, edited.author_rights)
     delegate = find_delegate(state, "pipeline", known.name)
@@ -96,14 +99,14 @@ def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
         return replace(edited, author_rights=rights)
 
     def renew(person: Person | None) -> Person | None:
-        """Return the editor in place of the same user's key that no longer works, as after the rotation of CI's key."""
+        """Replace a dead API key's identity with the editor, if it is the same user, as after a CI key rotation."""
         is_same = person is not None and editor is not None and person.user_id == editor.user_id
         return editor if person and is_same and owners.explain_dead_key(state, person, draft.time_s) else person
 
     power = before.node_power
     if power is not None:
         power = replace(power, by=renew(power.by)) if edited.author_rights == "nodes" else None
-    # Scripts adopt the stack of a deleted user by saving it.
+    # Scripts take over a deleted user's stack by saving it.
     after = replace(before, owner=renew(before.owner) or editor, node_power=power)
     if after != before:
         draft.put(after)
@@ -122,7 +125,7 @@ def _cancel_chosen_commits(draft: Draft, name: str) -> None:
 
 
 def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
-    """Give any object an owner. Only pipelines have more to do then."""
+    """Set the owner of any kind of object. For a pipeline, also cancel affected runs and update its previews."""
     row = command.row
     delegate = find_delegate(draft.state, row.kind, row.key)
     if delegate is None:
@@ -180,7 +183,7 @@ def report_ignored_file(draft: Draft, command: ReportIgnoredFile) -> AnyOutcome:
 
 
 def _update_previews(draft: Draft, parent: Pipeline) -> None:
-    """Pass new settings on to the previews. The leader ends those that the settings no longer allow."""
+    """Propagate new settings to the pull request previews. The leader ends those that are no longer allowed."""
     if parent.spec.stack_config is None or (settings := parent.spec.stack_config.previews) is None:
         return
     for preview in previews.list_previews(draft.state, parent.namespace):
@@ -193,7 +196,10 @@ def _update_previews(draft: Draft, parent: Pipeline) -> None:
 
 
 def _refuse_preview(link: PreviewLink) -> Refusal:
-    """Whoever could change the pipeline of a preview could send the original's login to another server."""
+    """Return the refusal for changing a preview's pipeline.
+
+    Such a change could send the parent pipeline's credentials to another server.
+    """
     return conflict(
         f"this is the preview of request {link.number} to stack {link.stack!r}, and follows that stack's settings;"
         f" `hivemind stack previews rm {link.stack} {link.number}` ends it"
@@ -241,7 +247,10 @@ def set_hook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
 
 
 def pin_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
-    """Of two nodes that met the server at the same time and saw different keys, the second one is refused."""
+    """Pin the Git server's SSH host key on first use.
+
+    If two nodes connect at the same time and see different keys, the second one is refused.
+    """
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
@@ -253,7 +262,7 @@ def pin_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
 
 
 def hooked(state: State, hook: str) -> Pipeline | None:
-    """The pipeline with this webhook."""
+    """Return the pipeline that has this webhook, or None."""
     return next((state.pipelines[key] for key in state.find(lookups.PIPELINES_BY_HOOK, hook)), None)
 
 
@@ -277,22 +286,23 @@ def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
 
 
 def _choose_commit(state: State, pipeline: Pipeline, command: PushToPipeline) -> Commit | None:
-    """Return the commit for the run of a push; None for the head that the branch has when the run begins."""
+    """Return the commit to build for a push, or None to use the branch's head when the run starts."""
     pushed = command.commit
     if command.before is None:
         return pushed
     if pipeline.spec.stack_config is not None:
-        # The run has the owner's rights. Others can get the webhook's secret, and name the commit of a fork.
+        # Do not trust the pushed hash: the run has the owner's permissions, and anyone with the webhook's secret could
+        # name a fork's commit.
         return Commit(tag=pushed.tag) if pushed.tag else None
     if not command.before:
         return pushed
-    # Deliveries have no order. Only a push that continues the newest commit is known not to be late.
+    # Webhook deliveries are unordered. Only a push that builds on the newest commit is known not to be late.
     is_head_awaited = any(run.commit is None and not run.status.ended for run in runs_of(state, pipeline.name))
     return pushed if pipeline.newest in ("", command.before, pushed.hash) and not is_head_awaited else None
 
 
 def _replaces(pushed: Commit, run: PipelineRun) -> bool:
-    """Whether `run` is for an earlier push to the same branch. Each tag is built, and what users have chosen."""
+    """Return whether a push supersedes `run`. Runs for tags and runs that users started are never superseded."""
     return run.reason == "push" and not pushed.tag and (run.commit is None or not run.commit.tag)
 
 
@@ -304,13 +314,16 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
         # The branch of a fork is not in the repository.
         return begin(draft, pipeline, "manual", Commit(hash=pipeline.newest))
     if command.tag and pipeline.spec.stack_config is not None and not pipeline.spec.triggers.takes_tag(command.tag):
-        # The run has the owner's rights, and a tag may be of a commit that the owner has never accepted.
+        # The run has the owner's permissions, and a tag may point to a commit that the owner never accepted.
         return invalid(f"tag: expected one that stack {pipeline.namespace!r} follows, got {command.tag!r}")
     return begin(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
 
 
 def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
-    """`newest` stays, so that polling does not take the head of the branch for a new push."""
+    """Start a run that redeploys an earlier commit.
+
+    `newest` is left unchanged, so that polling does not mistake the branch's head for a new push.
+    """
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
@@ -318,7 +331,7 @@ def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
 
 
 def schedule(draft: Draft, command: SchedulePipeline) -> AnyOutcome:
-    """Begin the run that is due, unless another one waits already, or the tenant is suspended."""
+    """Start a scheduled run, unless another run is already pending or the tenant is suspended."""
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)

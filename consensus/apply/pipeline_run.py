@@ -1,4 +1,7 @@
-"""The runs of pipelines. Each pipeline has at most one run that is past `pending`."""
+"""Applies commands for the runs of CI/CD pipelines: starting, assigning, advancing and ending them.
+
+Each pipeline has at most one running run; the others are pending or have ended.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +65,7 @@ from consensus.store.state import State
 
 MOST_WAITING = 20
 BY_USERS = ("manual", "rerun", "rollback")
-"""Reasons of runs."""
+"""The `reason` values of runs that a user started."""
 _ENDS = {
     PipelineRunStatus.SUCCESS: EventType.PIPELINE_RUN_SUCCEEDED,
     PipelineRunStatus.FAILED: EventType.PIPELINE_RUN_FAILED,
@@ -71,13 +74,13 @@ _ENDS = {
 
 
 def docker_nodes(state: State, namespace: str) -> list[Node]:
-    """The nodes that can execute the pipelines of `namespace`, also those that are away now."""
+    """Return the nodes that can run the pipelines of `namespace`, including currently unreachable ones."""
     owner = state.find_node_tenant(namespace)
     return [node for node in state.nodes.values() if node.facts.engine == "docker" and node.belongs_to(owner)]
 
 
 def obstacle(state: State, namespace: str) -> str:
-    """Why no run of a pipeline in `namespace` can begin now; "" if one can."""
+    """Return why no pipeline run in `namespace` can start now, or "" if one can."""
     owner, docker = state.find_node_tenant(namespace), docker_nodes(state, namespace)
     if not docker and owner:
         return f"pipelines of tenant {owner!r} run on its own nodes, and none of them has a Docker engine"
@@ -91,7 +94,7 @@ def obstacle(state: State, namespace: str) -> str:
 
 
 def _why_not(node: Node) -> str:
-    """Why the node takes no new containers."""
+    """Return why the node accepts no new containers."""
     obstacle = node.obstacle
     if node.status is not NodeStatus.READY:
         why = f"is {node.status}"
@@ -103,13 +106,16 @@ def _why_not(node: Node) -> str:
 
 
 def runs_of(state: State, pipeline: str) -> list[PipelineRun]:
-    """The runs of a pipeline, the oldest first."""
+    """Return a pipeline's runs, oldest first."""
     runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, pipeline))
     return sorted(runs, key=lambda run: run.number)
 
 
 def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None = None) -> RunStarted | Refusal:
-    """Add a run. Users hear at once if no node can execute it; a push or a schedule waits for one."""
+    """Queue a new run.
+
+    If no node can execute it, a user's request is refused immediately, while a run for a push or a schedule waits.
+    """
     if draft.state.is_rehearsal:
         return conflict(f"pipelines are suspended: {REHEARSAL}")
     if draft.state.is_suspended(pipeline.namespace):
@@ -122,7 +128,7 @@ def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None =
     if len(runs) - len(ended) > MOST_WAITING:
         return conflict(f"{MOST_WAITING} runs of pipeline {pipeline.name!r} wait already")
     if pipeline.spec.stack_config is not None and draft.state.feature_level >= STACK_STATES:
-        # Failed builds must not displace the logs and commits of the deploys that worked.
+        # Prune failed builds first, so that they do not displace the logs and commits of successful deploys.
         rows = list_deploys(draft.state, pipeline.namespace)
         good = {row.source.run_id for row in rows if row.status is StackDeployStatus.SUCCEEDED}
         ended.sort(key=lambda run: run.id in good or bool(run.deployed_by))
@@ -149,7 +155,7 @@ def _emit(draft: Draft, event_type: EventType, run: PipelineRun) -> None:
 
 
 def _put(draft: Draft, run: PipelineRun) -> None:
-    """Replace `run`. If it has begun or ended now, the pipeline's other servers are to hear of it."""
+    """Store `run`. If it has just started or ended, queue notifications for the webhook and the commit status."""
     before = draft.state.pipeline_runs[run.id]
     draft.put(run)
     if _stage(run) > _stage(before):
@@ -163,14 +169,17 @@ def _put(draft: Draft, run: PipelineRun) -> None:
 
 
 def _stage(run: PipelineRun) -> int:
-    """0 before the run's commit is known, 1 until its end, then 2. A run that ends without a node has not begun."""
+    """Return 0 until the run's commit is known, 1 while it runs, and 2 once it has ended.
+
+    A run that ended without ever getting a node stays at 0.
+    """
     if run.status.ended:
         return 2 if run.node_id else 0
     return int(run.status is PipelineRunStatus.RUNNING and run.commit is not None and bool(run.commit.hash))
 
 
 def end_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
-    """If the run has ended since, another server is yet to hear of that."""
+    """Delete a delivered notification, unless the run's status has changed since and must be sent again."""
     notice = draft.state.pipeline_notices.get(command.id)
     if notice is not None and notice.run.status is command.status:
         draft.delete(PipelineNotice, notice.id)
@@ -183,29 +192,29 @@ def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: s
         ended = replace(ended, position=choose_position(draft.state, run.namespace))
     _put(draft, ended)
     _emit(draft, _ENDS[status], ended)
-    # A broken pull request is a matter for its author, who sees the status of the commit.
+    # No alert for a broken pull request: its author sees the commit status.
     if status is PipelineRunStatus.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
         _raise_alert(draft, ended)
     elif status is PipelineRunStatus.SUCCESS:
         resolve_alert(draft, run.pipeline)
         _record_stack(draft, ended)
         ownership.settle_power(draft, draft.state.pipelines[run.pipeline])
-    # Settings may have repaired the run's deploy before its node has reported the end.
+    # A settings change may have repaired the run's deploy before its node reported the end.
     git_commit.record_repair(draft, run.namespace)
     return Done()
 
 
 def _is_history_entry(state: State, run: PipelineRun) -> bool:
-    """Return whether a run that has ended is an entry of its own in a stack's history."""
+    """Return whether an ended run gets its own entry in a stack's history: a failed build without a deploy."""
     if state.feature_level < STACK_STATES or state.pipelines[run.pipeline].spec.stack_config is None:
         return False
     return is_failed_build(run) and all(row.source.run_id != run.id for row in list_deploys(state, run.namespace))
 
 
 def resume_after_recovery(draft: Draft, row: Restore) -> None:
-    """Deploy the commit that ran when the cluster was lost, if the recovery point had an older one.
+    """After disaster recovery, redeploy the last deployed commit if the recovery point had an older one.
 
-    No person chose that point's code. If the run cannot begin, the stack's status says how to catch up.
+    Nobody chose to go back to that older code. If the run cannot start, the stack's status says how to catch up.
     """
     pipeline = find_stack_pipeline(draft.state, row.stack)
     if pipeline is not None and (deployed := find_lost_commit(draft.state, pipeline, row.source.at_s)) is not None:
@@ -224,7 +233,7 @@ def find_lost_commit(state: State, pipeline: Pipeline, at_s: float) -> DeployedC
 
 
 def _record_stack(draft: Draft, run: PipelineRun) -> None:
-    """Note what the successful `run` has deployed, if its pipeline is that of a stack."""
+    """Record the commit that a successful run has deployed, if its pipeline deploys a stack."""
     pipeline = draft.state.pipelines[run.pipeline]
     if pipeline.spec.stack_config is None or run.commit is None:
         return
@@ -234,7 +243,7 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
     if installed is None or current is None or not own:
         installed = None
     elif current.number in own and not current.restore:
-        # A manual change after the deploy's end and before the run's is drift.
+        # Use the deploy's fingerprints, so that a manual change between its end and the run's end counts as drift.
         objects, installed = installed.objects, None
     deployed = DeployedCommit(
         commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
@@ -303,7 +312,7 @@ def advance(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
 
 
 def _beyond_owner(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
-    """Return a refusal if the pipeline's owner could not do `step` by a request."""
+    """Return a refusal if the pipeline's owner lacks the permissions for `step`."""
     state, pipeline = draft.state, draft.state.pipelines[run.pipeline]
     if stop := owners.explain_stop(state, "pipeline", run.pipeline, draft.time_s):
         return conflict(stop)
@@ -320,7 +329,7 @@ def _advise_grant(pipeline: Pipeline) -> str:
 
 
 def _at(draft: Draft, run: PipelineRun, step: str) -> PipelineRun:
-    """`run` at `step`."""
+    """Return `run` advanced to `step`."""
     return run if run.step == step else replace(run, steps=[*run.steps, ReachedStep(step, draft.time_s)])
 
 
@@ -329,7 +338,7 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
     if isinstance(run, Refusal):
         return run
     if run.deployed is not None:
-        # The node has proposed it again, since the answer was lost.
+        # The node has proposed the command again, because the response was lost.
         return Done()
     if refusal := _beyond_owner(draft, run, DEPLOY):
         return refusal
@@ -352,7 +361,7 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
 
 
 def _beyond_author(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
-    """A refusal if the app has got power over its node, which the pipeline may not use."""
+    """Return a refusal if the app has privileged access to its node, and the pipeline may not use that."""
     if draft.state.feature_level >= OWNERS:
         if not has_power(draft.state, spec) or owners.may_use_power(draft.state, pipeline, draft.time_s):
             return None

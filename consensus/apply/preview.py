@@ -1,7 +1,8 @@
-"""Previews of pull requests: their start, their commits and their end.
+"""Applies commands for preview environments: temporary copies of a stack for each pull request.
 
-Turning previews on is a person's order to delete the objects of each one at its end. A preview takes only an unused
-namespace, and empties it only while the tenant that it made has it.
+By enabling previews, a user consents to the deletion of each preview's objects when it ends. To protect other data, a
+preview takes only an unused namespace, and empties it only while it still belongs to the tenant that the preview
+created.
 """
 
 from __future__ import annotations
@@ -49,14 +50,14 @@ _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
     "jobs": lambda draft, key: job.delete(draft, commands.DeleteJob(key)),
     "services": lambda draft, key: service.delete(draft, commands.DeleteService(key)),
     "backup_schedules": lambda draft, key: backup.delete(draft, commands.DeleteBackupSchedule(key)),
-    # By force, because the containers of the apps are still ending.
+    # Force the deletion, because the apps' containers are still stopping.
     "volumes": lambda draft, key: volume.delete(draft, commands.DeleteVolume(key, force=True)),
     "kept_copies": lambda draft, key: copy_record.delete_kept(draft, commands.DeleteKeptCopy(key)),
     "secrets": lambda draft, key: secret.delete(draft, commands.DeleteSecret(key)),
     "config_files": lambda draft, key: config_file.delete(draft, commands.DeleteConfigFile(key)),
     "certificates": lambda draft, key: certificate.delete(draft, commands.DeleteCertificate(key)),
 }
-"""By table, with the users of an object before it. A deletion that is refused has changed nothing."""
+"""The delete function of each table, ordered so that dependents go first. A refused deletion changes nothing."""
 assert {*_DELETIONS} >= NAMED_TABLES, "a preview would leave something behind"
 
 
@@ -94,7 +95,7 @@ def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
 
 
 def _is_stale(known: Preview, request: PullRequest) -> bool:
-    """Return whether the event is no newer than the recorded one. Within one second, an end wins."""
+    """Return whether a pull request event is no newer than the recorded one. Within a second, closing wins."""
     before = known.request
     if request.changed_at_s != before.changed_at_s:
         return request.changed_at_s < before.changed_at_s
@@ -152,7 +153,7 @@ def _start(draft: Draft, row: Preview) -> AnyOutcome:
     assert parent is not None
     assert settings is not None
     payer = previews.find_payer(state, parent)
-    # A team must not leave its isolation by way of a preview.
+    # A tenant must not escape its isolation through a preview.
     is_isolated = settings.isolated or (payer != "" and state.tenants[payer].isolates)
     # Without an owner, since a user who owns a tenant cannot be deleted.
     own = Tenant(
@@ -180,7 +181,7 @@ def _start(draft: Draft, row: Preview) -> AnyOutcome:
 
 
 def _deploy(draft: Draft, row: Preview) -> AnyOutcome:
-    """Begin a run for the request's commit."""
+    """Start a pipeline run for the pull request's commit."""
     child = find_stack_pipeline(draft.state, row.id)
     assert child is not None, "only the end of a preview deletes its pipeline"
     return pipeline.push(draft, commands.PushToPipeline(child.name, "", Commit(hash=row.request.commit)))
@@ -194,7 +195,7 @@ def _end(draft: Draft, row: Preview, reason: str) -> None:
 
 
 def _empty(draft: Draft, row: Preview) -> str:
-    """Delete the objects of a preview. Return why one of them stays; "" if none does."""
+    """Delete a preview's objects. Return why one could not be deleted, or "" if all were."""
     if draft.state.find_preview_tenant(row) is None:
         # An admin has taken the namespace over. Only the pipeline, which cannot run on its own, is deleted.
         child = find_stack_pipeline(draft.state, row.id)
@@ -221,7 +222,7 @@ def _release(draft: Draft, row: Preview) -> AnyOutcome:
     if draft.state.find_preview_tenant(row) is not None:
         tenant.assign(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
     own = draft.state.tenants.get(row.id)
-    # It stays if an admin has given it other namespaces.
+    # Keep the tenant if an admin has given it other namespaces.
     if own is None or own.namespaces or own.labels.get(PREVIEW_LABEL) != row.stack:
         return Done()
     return tenant.delete(draft, commands.DeleteTenant(tenant_id=own.id))

@@ -1,4 +1,4 @@
-"""Priority classes. Built-in classes cannot be deleted."""
+"""Applies commands that create and delete scheduling priority classes. Built-in ones cannot be deleted."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def create(draft: Draft, command: CreatePriorityClass) -> AnyOutcome:
 
 
 def _specs(state: State, priority_class: str) -> Iterator[WorkloadSpec]:
-    """The specs of the class's apps and jobs, and all that running deployments may still apply or restore."""
+    """Yield the specs that may use a priority class, including any that active deployments may apply or restore."""
     for table, lookup in lookups.BY_PRIORITY_CLASS.items():
         yield from (getattr(state, table)[key].spec for key in state.find(lookup, priority_class))
     for name in state.changing_apps:

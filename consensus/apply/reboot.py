@@ -1,4 +1,7 @@
-"""Reboots of machines. A stage and its effect on the node are one entry, so a new leader finds nothing half done."""
+"""Applies the stages of a rolling reboot, which checks, drains, reboots and recovers one node at a time.
+
+Each stage change and its effect on the node are one log entry, so a new leader never finds a half-finished step.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,7 @@ def begin(draft: Draft, command: BeginReboot) -> AnyOutcome:
 
 
 def forget(draft: Draft) -> None:
-    """Delete the run and its alert."""
+    """Delete the record of the last rolling reboot, and its alert."""
     if (run := find_reboot(draft.state)) is not None:
         draft.delete(RebootRun, run.id)
     if _ALERT_ID in draft.state.alerts:
@@ -146,7 +149,7 @@ def _find(draft: Draft, position: RebootPosition) -> RebootRun | Refusal:
 
 
 def _drain(draft: Draft, step: RebootStep) -> RebootStep:
-    """Drain the step's node, and return the step with what the cluster must have again afterwards."""
+    """Drain the step's node, and record the replica and copy counts that must be reached again after the reboot."""
     state, before = draft.state, draft.state.nodes[step.node_id]
     apps = sorted({task.app for task in state.list_unfinished_tasks(before.id) if task.app in state.apps})
     groups = (each for _, each in sorted(state.volume_groups.items()) if before.id in (each.writer, *each.mirror_ids))

@@ -1,6 +1,7 @@
-"""The separate checks of version 0.6.0, which `queries.operations` replaces. None objects from its feature level on.
+"""The conflict checks between operations as released in version 0.6.0. Do not change them.
 
-Replaying old entries, and clusters with old nodes, need the same results and the same words. Do not change them.
+They apply only below the `OPERATIONS` feature level, from which `queries.operations` replaces them. Replaying old log
+entries, and clusters with old nodes, need the same results and the same messages.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def explain_rebooting(state: State) -> str:
 
 
 def list_migrations(state: State, stack: str) -> Iterator[str]:
-    """Yield the migrations that a deploy waits for, in words."""
+    """Yield a description of each running migration that a deploy must wait for."""
     if state.feature_level >= OPERATIONS:
         return
     migrating = {task.app for task in list_running_migrations(state, stack)}

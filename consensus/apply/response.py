@@ -1,4 +1,4 @@
-"""The stored responses of requests with an Idempotency-Key, and the limits of their table."""
+"""Stores the API responses of requests with an Idempotency-Key, and bounds the size of their table."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from consensus.model.origin import ONCE_TTL_S, StoredResponse, find_unexpired
 from consensus.outcomes import AnyOutcome, Done, conflict
 
 SMALL_BYTES = 1024
-"""Rows up to this size are limited only by their number, so that storing one needs no scan."""
+"""Responses up to this size are limited only by their number, so that storing one needs no scan."""
 MAX_LARGE_BYTES = 8 << 20
-"""Of all other rows together."""
+"""Maximum total size of all responses larger than `SMALL_BYTES`."""
 
 
 def claim(draft: Draft, command: ClaimRequest) -> AnyOutcome:

@@ -1,4 +1,7 @@
-"""The restores of stacks: their start, their stages and their end. `restore_swap` has the swap."""
+"""Applies the stages of restoring a stack from a backup: fetching, stopping, loading and starting.
+
+The step that replaces the stack's objects and data is in `restore_swap`.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +87,7 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
 
 
 def explain_obstacle(state: State, row: Restore) -> str:
-    """Return why the stack's data cannot be replaced now; "" if it can."""
+    """Return why the stack's data cannot be replaced now, or "" if it can."""
     if state.is_suspended(row.stack):
         return f"the tenant of stack {row.stack!r} is suspended"
     if adopting := explain_adopting(state, row.stack):
@@ -121,7 +124,10 @@ def update(draft: Draft, row: Restore, **changes: Any) -> Restore:
 
 
 def _update_alert(draft: Draft, row: Restore) -> None:
-    """No other alert reports a stack that stays stopped, because its services count as suspended."""
+    """Raise or resolve the alert about a restore that ended with its data incomplete.
+
+    No other alert reports that the stack stays stopped, because its services count as suspended.
+    """
     first = min(row.volumes, key=lambda each: each.is_fetched and not each.awaits_load, default=None)
     if first is None or (volume := restores.find_volume(draft.state, row.stack, first.name)) is None:
         return
@@ -139,7 +145,7 @@ def _wake(draft: Draft, stack: str) -> None:
 def place(draft: Draft, command: PlaceRestore) -> AnyOutcome:
     if isinstance(row := find_open(draft, command.id, command.version), Refusal):
         return row
-    # The progress of nodes does not count as a version, so the command may have an older one.
+    # Keep the stored progress: nodes' reports do not bump the version, so the command's copy may be older.
     nodes = {each.name: each for each in row.volumes if each.node_id}
     volumes = tuple(
         old if (old := nodes.get(new.name)) and old.node_id == new.node_id else new for new in command.volumes
@@ -176,7 +182,10 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
 
 
 def _stop(draft: Draft, row: Restore) -> None:
-    """The leader removes the replicas. Specs stay as they are, so a restore that fails has nothing to put back."""
+    """Enter the stopping stage, in which the leader removes the stack's replicas.
+
+    The specs stay unchanged, so a failed restore has nothing to revert.
+    """
     row = replace(row, spared=restores.list_spared(draft.state, row))
     if draft.state.feature_level >= OPERATIONS:
         row = replace(row, has_stopped=True, warnings=(*row.warnings, *_warn_of_interruptions(draft.state, row)))
@@ -187,14 +196,14 @@ def _stop(draft: Draft, row: Restore) -> None:
 
 
 def _warn_of_interruptions(state: State, row: Restore) -> Iterator[str]:
-    """The recovery of lost data waits for no migration."""
+    """Yield a warning for each migration that the restore interrupts. Recovering lost data does not wait for them."""
     for claim in list_claims(state, row.stack, [Activity.MIGRATION]):
         if any(short(key) not in row.spared for key in claim.scope.apps):
             yield f"{claim.title} was interrupted, so the data from before this restore may be partly migrated"
 
 
 def start_services(draft: Draft, row: Restore) -> None:
-    """Let the stack run; or, while dumps are left to load, only their databases and what those depend on."""
+    """Start the restored stack. While dumps remain to be loaded, start only their databases and dependencies."""
     if row.awaits_paths:
         update(draft, row, status=RestoreStatus.LOADING, lacks_data=True, loaders=())
         return
@@ -209,7 +218,10 @@ def start_services(draft: Draft, row: Restore) -> None:
 
 
 def _fail(draft: Draft, row: Restore, message: str) -> None:
-    """A failed load is undone automatically: only the databases have run, so no write is lost."""
+    """Fail a restore. If it failed while loading, undo it automatically.
+
+    That loses no writes, because only the databases have run.
+    """
     is_loading = row.status is RestoreStatus.LOADING
     row = _end(draft, row, RestoreStatus.FAILED, message)
     if is_loading and row.previous is not None and not restores.explain_no_undo(draft.state, row):
@@ -242,7 +254,8 @@ def begin_fetch(draft: Draft, command: BeginFetch) -> AnyOutcome:
     volume = row.find_volume(command.volume)
     if volume is not None and volume.engine_name == command.engine_name:
         if command.attempt == volume.attempts + 1 and draft.state.feature_level >= RESTIC_FORMAT:
-            # The node resumes its download. That counts, so that a restore which kills the daemon ends.
+            # The node is resuming its download. Count the attempt, so that a restore that crashes the daemon eventually
+            # fails.
             draft.put(row.with_volume(replace(volume, attempts=command.attempt)))
         return Done()
     if volume is None or volume.is_fetched or command.attempt != volume.attempts + 1:
@@ -297,7 +310,7 @@ def report_path(draft: Draft, command: ReportHostPath) -> AnyOutcome:
 
 
 def track(draft: Draft) -> None:
-    """At the end of an entry, delete the restores of namespaces whose last app or job a user has deleted."""
+    """After an entry is applied, delete the restores of namespaces whose last app or job was deleted."""
     if not draft.state.restores:
         return
     written = dict(draft.written)
@@ -321,6 +334,6 @@ def forget_stack(draft: Draft, stack: str) -> None:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """Prepare the state of a backup for a new cluster, which has none of the copies that the rows name."""
+    """Delete all stack restores after a cluster restore, because the new cluster lacks their data copies."""
     for key in sorted(draft.state.restores):
         draft.delete(Restore, key)

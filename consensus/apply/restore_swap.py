@@ -1,6 +1,7 @@
-"""The swap of a restore: one batch that gives a stopped stack its restored objects and data, or changes nothing.
+"""The atomic step of a stack restore that swaps in the restored objects and data while the stack is stopped.
 
-Between `BeginSwap` and `FinishSwap` are the ordinary commands for secrets, volumes, apps and jobs.
+It is one batch, so it takes effect completely or not at all. The batch starts with `BeginSwap` and ends with
+`FinishSwap`. Between them are the ordinary commands for secrets, volumes, apps and jobs.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
     if row.kind != "cluster" and (obstacle := restore.explain_obstacle(draft.state, row)):
         return conflict(obstacle)
     draft.put(replace(row, is_swapping=True))
-    # A rollout, or its automatic rollback, would run other code on the restored data.
+    # End any rollouts: they, or their automatic rollback, would run other code on the restored data.
     reason = f"superseded by restore {row.number}"
     stack_deploy.supersede(draft, row.stack, reason, row.number)
     for key in list_keys(draft.state, "apps", row.stack):
@@ -61,7 +62,7 @@ def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
     if row.stack in draft.state.last_deploys:
         draft.delete(StackCheckpoint, row.stack)
     for each in row.volumes:
-        # The restored data may be of another major version. Its server reports that.
+        # The restored data may be from another major version, which its server will report.
         database.forget_volume(draft, restores.find_volume_key(draft.state, row.stack, each.name))
     return _tag_images(draft, row.contents.objects) or Done()
 
@@ -71,7 +72,7 @@ def _tag_images(draft: Draft, wanted: StackContents) -> Refusal | None:
         version, present = image.current, draft.state.find_held_image(image.name, wanted.namespace)
         if version is None or (present is not None and present.digest == version.digest):
             continue
-        # Only in a dry run has the image not been loaded yet.
+        # The image is missing only in a dry run, which does not load it.
         held = draft.state.find_held_image(restores.name_by_digest(image, version), wanted.namespace) or version
         if isinstance(outcome := cluster_image.push(draft, PushImage(wanted.namespace, image.name, held)), Refusal):
             return outcome
@@ -123,7 +124,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
 def _record_copies(draft: Draft, namespace: str) -> None:
     def list_new(table: str) -> tuple[str, ...]:
         old = getattr(draft.before, table)
-        # Images are loaded before the swap, and get their names in it.
+        # Images are loaded before the swap, but only get their names during it.
         named = (key for key in list_keys(draft.state, table, namespace) if (table, key) in written)
         return tuple(key for key in named if key not in old or table == "cluster_images")
 
@@ -133,7 +134,10 @@ def _record_copies(draft: Draft, namespace: str) -> None:
 
 
 def _list_skipped(row: Restore, wanted: StackContents) -> tuple[str, ...]:
-    """Return the one-shots that do not run. One that fills a volume without restored data has to."""
+    """Return the one-shot services that need not run again after the restore.
+
+    A one-shot that writes to a volume without restored data must run.
+    """
     empty = {name for name, volume in wanted.volumes.items() if volume.type == "local" and row.source.point}
     empty.difference_update(each.name for each in row.volumes if each.source != "empty")
     specs = (wanted.apps[name] for name in wanted.completed if name in wanted.apps)
@@ -157,17 +161,21 @@ def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:
 def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestore:
     volume = draft.state.volumes[restores.find_volume_key(draft.state, row.stack, new.name)]
     live = find_live_copy(draft.state, volume.name, volume.node_id)
-    # Without an index, `volume undo` does not return to half a dump.
+    # Record no index, so that `volume undo` cannot return to a half-loaded dump.
     order = Undo(cause=f"restore {row.number} of the stack", index=0 if row.lacks_data else draft.index)
     volume_data.swap(draft, volume, new.node_id, new.engine_name, order)
-    # A test of a stack that cannot start only checks its dumps, which the fetch has done.
+    # A restore test of a stack that cannot start only checks its dumps, which the fetch has already done.
     is_loaded = row.kind == "test" and new.source == "dump" and not find_row(draft.state, "apps", row.stack, new.app)
     had_data = live is not None and live.status == "present"
     return replace(new, kept_copy=copy_id(live.engine_name) if live and had_data else "", is_loaded=is_loaded)
 
 
 def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) -> None:
-    """Only for a stack that has none. The restore of a host path approves its backups; a recovery point cannot."""
+    """Restore the stack's backup settings, if it has none.
+
+    Host paths are included only if this restore restored them, because a recovery point alone cannot approve their
+    backup.
+    """
     restored = {each.path for each in row.paths if row.author is not None}
     include = tuple(each for each in wanted.backup_settings.include or () if split_choice(each)[1] in restored)
     settings = replace(wanted.backup_settings, include=include or UNSET)
@@ -177,7 +185,7 @@ def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) 
 
 
 def _restore_records(draft: Draft, wanted: StackContents) -> None:
-    """Restore what no request can set."""
+    """Restore the state that no API request can set, such as domain pages and stopped or paused flags."""
     for name in sorted(wanted.apps):
         if (app := find_row(draft.state, "apps", wanted.namespace, name)) is None:
             continue
@@ -223,7 +231,7 @@ def _restore_slots(draft: Draft, app: App, wanted: StackContents) -> None:
 
 
 def _move_global_slots(draft: Draft, app: str) -> None:
-    """The slots of a global app are named after nodes, so they follow data that was restored to another node."""
+    """Re-key a global app's slots, which are named after nodes, if their data was restored to another node."""
     if (row := draft.state.app_volumes.get(app)) is None:
         return
     slots = dict(row.slots)

@@ -1,4 +1,7 @@
-"""Remembers the digests that an app was rolled back from. Its history and its deployments expire too soon for that."""
+"""Records the image digests that an app was rolled back from, so that automatic updates skip them.
+
+The app's history and deployments expire too soon to serve that purpose.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ def record_rollback(draft: Draft, abandoned: Iterable[AppSpec], restored: AppSpe
 
 
 def record_update(draft: Draft, app: App, target: AppSpec) -> None:
-    """Record the start of a deployment. `app rollback` and a stack's rollback are deployments of an earlier digest."""
+    """Record the abandoned digests if a starting deployment returns to an earlier digest.
+
+    That is how `app rollback` and a stack's rollback work.
+    """
     running, known = map_tags(app.spec), list_rolled_back(draft.state, app.name)
     abandoned = []
     for tag, found in map_tags(target).items():

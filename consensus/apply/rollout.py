@@ -1,6 +1,6 @@
-"""The effects of a deployment on its app: its specs, its history, and which replicas receive requests.
+"""Implements a deployment's effects on its app: the specs, the history, and which replicas get traffic.
 
-The functions for the commands of deployments are in `deployment`. They and the commands of apps use this module.
+The command handlers for deployments are in `deployment`. They and the handlers for apps use this module.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 
 HISTORY = 20
-"""The most revisions in the history of an app. Their specs are kept, too."""
+"""Maximum number of revisions in an app's history. Their specs are kept too."""
 
 _NOT_OF_REPLICAS = (
     "replicas",
@@ -67,14 +67,14 @@ _NOT_OF_REPLICAS = (
 )
 """The fields of a spec that can change without replacing replicas."""
 _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")
-"""The fields in which specs that are `alike` can have different versions of secrets and configs."""
+"""The fields in which `alike` specs can still differ in their secret and config versions."""
 
 
 def target_spec(app: App, deployment: Deployment) -> AppSpec:
-    """The spec after the deployment: a whole new spec, or the app's present spec with the changes applied."""
+    """Return the app's spec after the deployment: a whole new spec, or the current one with the changes applied."""
     change, versions = deployment.change, deployment.data_versions
     if change.spec is not None:
-        # A return to an earlier revision brings the versions of that revision.
+        # A rollback to an earlier revision keeps that revision's pinned versions.
         return pinned(replace(change.spec, replicas=deployment.replicas), versions)
     spec = replace(app.spec, replicas=deployment.replicas)
     if change.image is not None:
@@ -87,7 +87,7 @@ def target_spec(app: App, deployment: Deployment) -> AppSpec:
 
 
 def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
-    """The specs of the deployment's new revisions: one, or one for each variant of an A/B test."""
+    """Return the specs of the deployment's new revisions: one, or one per variant of an A/B test."""
     target = target_spec(app, deployment)
     if isinstance(deployment.strategy, ABTesting):
         return [replace(target, **image_fields(variant)) for variant in deployment.strategy.variants]
@@ -105,17 +105,19 @@ def alike(state: State, one: AppSpec, other: AppSpec) -> bool:
 
 
 def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
-    """Whether a deployment changes the app in place.
+    """Return whether the spec can change in place, without replacing the replicas.
 
-    A route that moves to another port needs new replicas: it then stays where it works until they listen there.
+    Moving a route to another port needs new replicas, so that the route keeps using the old port until they listen on
+    the new one.
     """
     return alike(state, before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
 
 
 def _differ_only_for_routes(state: State, one: AppSpec, other: AppSpec) -> bool:
-    """Whether a stack's service gains or loses only the ports that a domain has brought with it.
+    """Return whether a stack service's ports differ only by ports that its routes added implicitly.
 
-    Docker's containers are reachable at all their ports. The process engine assigns each port at the start.
+    This is harmless only on Docker nodes, whose containers are reachable on all ports. The process engine assigns each
+    port at startup.
     """
     if one.ports == other.ports or STACK_LABEL not in one.labels:
         return False
@@ -127,7 +129,7 @@ def _differ_only_for_routes(state: State, one: AppSpec, other: AppSpec) -> bool:
 
 
 def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:
-    """Whether the ports are equal except for how the nodes publish them, which no container knows."""
+    """Return whether the ports differ only in how the nodes publish them, which containers cannot see."""
     moves = state.feature_level >= WHOLE_DEPLOYS
     return len(before) == len(after) and all(
         old == new or (old.unpublished == new.unpublished and (moves or old.host_port == new.host_port))
@@ -136,7 +138,7 @@ def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[
 
 
 def is_only_watched(state: State, deployment: Deployment) -> bool:
-    """Whether the deployment has done all its work, and may end early for the next one."""
+    """Return whether the deployment is only monitoring its result, and so may end early for the next one."""
     if state.feature_level < MEASURED_STATES or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return False
     hooks = deployment.strategy.hooks
@@ -157,12 +159,13 @@ def put_deployment(draft: Draft, deployment: Deployment, **changes: Any) -> Depl
 
 
 def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
-    """Begin with the pre hook, or without one with the first step. The app keeps its spec until the promotion."""
+    """Start a deployment with its pre hook, or else its first step. The app keeps its spec until promotion."""
     deployment = replace(_with_image(app, deployment), replicas=_replicas(app, deployment))
     specs = new_specs(app, deployment)
     same = len(specs) == 1 and keeps_replicas(draft.state, app.spec, specs[0])
     if deployment.reason and deployment.change == Change() and keeps_result(draft.state, app):
-        # New versions of secrets and configs are for the next run. Hooks would be part of a run.
+        # A finished one-shot only needs the new secret and config versions for its next run. Drop the hooks, which
+        # would be part of a run.
         deployment, same = replace(deployment, strategy=RollingUpdate()), True
     requested = deployment.strategy
     if not same and must_roll(draft.state, app, specs[0], requested):
@@ -171,7 +174,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
     strategy = deployment.strategy
     if not same and isinstance(strategy, RollingUpdate) and is_singleton(draft.state, app, specs[0], strategy):
-        # The order is stored, because it must also hold for a rollback, when the observed replica is gone.
+        # Store the order, because it must also hold for a rollback, when the replica that it was inferred from is gone.
         deployment = replace(deployment, strategy=replace(strategy, order="stop-first"))
     hooks = deployment.strategy.hooks
     is_migration = hooks is not None and hooks.pre is not None and not deployment.reason
@@ -213,7 +216,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     if hooks is not None and hooks.pre is not None:
         return put_deployment(draft, begin_hook(draft, app, deployment, "pre"), message="the pre hook runs")
     if find_rollout_conflict(draft.state, deployment) is not None:
-        # It stays before its first step, which the leader begins when its turn has come.
+        # Stay before the first step. The leader starts it once the conflicting operation has ended.
         return deployment
     return start(draft, app, deployment)
 
@@ -221,7 +224,10 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
 def _order_snapshots(
     draft: Draft, app: App, deployment: Deployment, specs: list[AppSpec], revisions: tuple[int, ...], *, hook: str = ""
 ) -> None:
-    """Make snapshots of the app's volumes due. The leader's deployments, for new secrets and configs, make none."""
+    """Request pre-update snapshots of the app's volumes.
+
+    Automatic deployments for new secrets and configs request no new snapshots.
+    """
     list_volumes = update_snapshot.list_reached_volumes if hook else update_snapshot.list_covered_volumes
     volumes = list_volumes(draft.state, app, specs)
     earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
@@ -236,17 +242,20 @@ def _order_snapshots(
 
 
 def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
-    """Whether a rolling update replaces `strategy`, which would run replicas of `spec` beside the old ones although
-    they need the anonymous volumes of these."""
+    """Return whether `strategy` must be replaced by a rolling update.
+
+    That is the case if it would run new replicas beside the old ones, although they need the old ones' anonymous
+    volumes.
+    """
     is_single = app.spec.replicas == 1 and not app.spec.is_global
     runs_beside = isinstance(strategy, BlueGreen) or (isinstance(strategy, Canary) and is_single)
     return runs_beside and bool(list_inherited_mounts(state, app.name, spec))
 
 
 def _in_place(strategy: Strategy) -> RollingUpdate:
-    """A rolling update with the checks and hooks of `strategy`, for replicas that pass on their data.
+    """Return a rolling update with the checks and hooks of `strategy`, for replicas that inherit their data.
 
-    The time in which a canary would be watched becomes the time for which the new replica is monitored.
+    The time for which a canary would be watched becomes the new replica's monitoring period.
     """
     common = {name: getattr(strategy, name) for name in BaseStrategy.__struct_fields__}
     common["progress_deadline"] = f"{strategy.progress_deadline_s:f}s"
@@ -254,7 +263,7 @@ def _in_place(strategy: Strategy) -> RollingUpdate:
 
 
 def _returns_to_standby(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> bool:
-    """Whether the old replicas of the last blue-green deployment are the new ones of this one, which `spec` is for."""
+    """Return whether this blue-green deployment of `spec` can reuse the previous one's standby replicas."""
     if not isinstance(deployment.strategy, BlueGreen) or draft.state.feature_level < RETURNS_TO_STANDBY:
         return False
     standby = app.standby
@@ -265,9 +274,9 @@ def _returns_to_standby(draft: Draft, app: App, deployment: Deployment, spec: Ap
 
 
 def _without_broken(draft: Draft, app: App, revision: int) -> int:
-    """Remove the replicas of `revision` that fail, so that they are replaced.
+    """Remove the failing replicas of `revision` that are not serving, so that they are replaced.
 
-    Returns how many others have failed before. New replicas would count as bad, but these serve.
+    Return how many others have failed before but are serving. The deployment must not count those as its own failures.
     """
     failing = [task for task in draft.state.list_app_tasks(app.name) if task.revision == revision and task.failing]
     for task in failing:
@@ -277,9 +286,9 @@ def _without_broken(draft: Draft, app: App, revision: int) -> int:
 
 
 def _replicas(app: App, deployment: Deployment) -> int:
-    """The number of replicas after the deployment.
+    """Return the replica count after the deployment.
 
-    The present number stays if the change does not set one, and if autoscaling has chosen it and continues.
+    The current count stays if the change does not set one, or if the app is autoscaled both before and after.
     """
     change, target = deployment.change, target_spec(app, deployment)
     autoscaled = target.autoscale is not None and app.spec.autoscale is not None
@@ -288,7 +297,7 @@ def _replicas(app: App, deployment: Deployment) -> int:
 
 
 def _with_image(app: App, deployment: Deployment) -> Deployment:
-    """`deployment` with the image of its new spec. An A/B test gets the image of its winner later."""
+    """Return `deployment` with the image of its new spec. An A/B test gets its winner's image later."""
     if isinstance(deployment.strategy, ABTesting):
         return deployment
     target = target_spec(app, deployment)
@@ -307,7 +316,7 @@ def start(draft: Draft, app: App, deployment: Deployment) -> Deployment:
 
 
 def end_standby(draft: Draft, app: App) -> App:
-    """Remove the standby replicas. They must go in the same log entry, or they would receive requests for a moment."""
+    """Remove the standby replicas in this same log entry, so that they do not briefly receive requests."""
     if app.standby is None:
         return app
     revision, app = app.standby.revision, replace(app, standby=None)
@@ -320,7 +329,7 @@ def end_standby(draft: Draft, app: App) -> App:
 
 
 def take_over(draft: Draft, app: App, deployment: Deployment) -> Deployment:
-    """Promote the new spec to the app's spec. In a blue-green deployment, this also switches the requests."""
+    """Promote the new spec to be the app's spec. In a blue-green deployment, this also switches the traffic."""
     new, old = deployment.new_revision, app.revision
     spec = draft.state.specs[app.name, new]
     standby = None
@@ -381,7 +390,7 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
 
 
 def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
-    """Begin the rollback to the old revision. If its replicas are still on standby, they receive requests at once."""
+    """Start rolling back to the old revision. If its replicas are still on standby, they get traffic at once."""
     stop_hooks(draft, deployment, reason)
     if draft.state.feature_level >= ROLLBACK_SHARES:
         serving = Counter(
@@ -415,9 +424,9 @@ def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> De
 
 
 def _stands_by(draft: Draft, app: App, deployment: Deployment) -> bool:
-    """Whether the old replicas on standby can take over at once.
+    """Return whether the old replicas on standby can take over immediately.
 
-    As many of them must be able to serve as of the new ones, or as there were before the deployment.
+    At least as many must be serving as there are serving new replicas, or as there were replicas before the deployment.
     """
     if app.standby is None or app.standby.revision != deployment.old_revision:
         return False
@@ -426,7 +435,7 @@ def _stands_by(draft: Draft, app: App, deployment: Deployment) -> bool:
 
 
 def _replicas_before(app: App, deployment: Deployment, spec: AppSpec) -> int:
-    """The number of replicas after a rollback. A number that a user or autoscaling has set since is kept."""
+    """Return the replica count after a rollback, keeping any count that a user or autoscaling has set since."""
     autoscaled = spec.autoscale is not None and app.spec.autoscale is not None
     scaled_since = app.spec.replicas != deployment.replicas
     return app.spec.replicas if autoscaled or scaled_since or spec.is_global else deployment.previous_replicas
@@ -477,7 +486,7 @@ def complete_at_once(draft: Draft, app: App, deployment: Deployment) -> None:
 
 
 def abandon(draft: Draft, app: App, message: str) -> None:
-    """End the deployments of an app without replicas. It keeps its present spec."""
+    """End the deployments of an app that has no replicas, keeping its current spec."""
     running = draft.state.find_deployment(app)
     end_with_app(draft, app, message)
     draft.put_app(replace(end_standby(draft, app), rollout="", failed_rollout=""))

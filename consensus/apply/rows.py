@@ -1,6 +1,6 @@
-"""Create, update and delete rows of tables that need no further rules: the commands of `commands/base.py`.
+"""Generic create, update and delete handlers for the row commands of `commands/base.py`.
 
-A noun with rules of its own checks them first and calls these functions then, as network_policy.py does.
+A resource type with its own rules checks them first and then calls these functions, as network_policy.py does.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ def delete(draft: Draft, command: DeleteRow[Any]) -> AnyOutcome:
 
 
 def _noun(table: Table) -> str:
-    """The word for a row in messages: "network policy" where rows are of type NetworkPolicy."""
+    """Return the row type's name for messages, such as "network policy" for `NetworkPolicy`."""
     return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", table.row.__name__).lower()
 
 
 def _done(draft: Draft, table: Table, key: str, change: str) -> Done:
-    """Emits the event of the change, such as ``config_created``, if the table has a `kind`."""
+    """Return `Done`, after emitting the change's event, such as ``config_created``, if the table has a `kind`."""
     if table.kind:
         draft.emit(EventType(f"{table.kind.replace('-', '_')}_{change}"), [f"{table.kind}/{key}"], name=key)
     return Done()

@@ -1,4 +1,4 @@
-"""Runs of jobs and of deployments' hooks.
+"""Manages runs: executions of a job or of a deployment hook, each with one or more task attempts.
 
 The reports about a run's tasks advance the run until it has succeeded or failed.
 """
@@ -35,7 +35,7 @@ def begin(
 ) -> tuple[Run, list[Task]]:
     """Create a run and its first tasks. The spec must already be stored under (`owner`, `revision`).
 
-    With `alone`, the tasks are created later if containers of the owner's earlier runs are still running.
+    If `alone` is true, creating the tasks waits until the containers of the owner's earlier runs have ended.
     """
     run = Run(
         id=f"{short(owner)}-{draft.mint()}",
@@ -101,9 +101,9 @@ def note_change(draft: Draft, before: Task, task: Task) -> None:
 
 
 def _was_cut_short(run: Run, task: Task) -> bool:
-    """Whether the cluster stopped the task, such as for a drain, which does not count as a failure.
+    """Return whether the cluster stopped the task, as for a drain, so that it does not count as a failure.
 
-    For a run without retries it does count, because its work must not begin twice.
+    In a run without retries it does count as one, because the work must not start twice.
     """
     return not task.wanted and run.policy.backoff_limit > 0
 

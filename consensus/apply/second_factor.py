@@ -1,4 +1,7 @@
-"""The second factors of users. All nodes apply uses of codes in one order, so each code works once in the cluster."""
+"""Applies commands for two-factor authentication: enrolment, one-time codes, recovery codes and lockout.
+
+Code uses go through the Raft log, so each code works only once across the cluster.
+"""
 
 from __future__ import annotations
 
@@ -97,18 +100,18 @@ def forget(draft: Draft, user_id: str) -> None:
 
 
 def unlock(draft: Draft, user_id: str) -> None:
-    """Forget the wrong codes of a user who has a new password: whoever guessed them cannot go on."""
+    """Clear a user's 2FA lockout after a password change, since whoever was guessing codes cannot continue."""
     factor = draft.state.second_factors.get(user_id)
     if factor is not None and factor.wrong_codes:
         draft.put(replace(factor, wrong_codes=0, locked_until_s=0.0))
 
 
 def _spend(draft: Draft, factor: SecondFactor | None, proof: Proof) -> SecondFactor | Refusal:
-    """Return `factor` after the use of a code."""
+    """Return `factor` with the code marked as used, or a refusal if the code was used or the user is locked out."""
     if factor is None or factor.id != proof.factor_id:
         return _REPLACED
     unlocked = replace(factor, wrong_codes=0, locked_until_s=0.0)
-    # Recovery codes cannot be guessed, so they let the user in while somebody else's guesses cause waits.
+    # Recovery codes cannot be guessed, so they work even while someone else's guesses have locked the user out.
     if proof.recovery_hash:
         others = tuple(each for each in factor.recovery_hashes if each != proof.recovery_hash)
         return USED if others == factor.recovery_hashes else replace(unlocked, recovery_hashes=others)
@@ -118,7 +121,7 @@ def _spend(draft: Draft, factor: SecondFactor | None, proof: Proof) -> SecondFac
 
 
 def _end_tokens(draft: Draft, user_id: str) -> int:
-    """Give the user's credentials a new version, and return it."""
+    """Invalidate the user's tokens by incrementing the credentials version, and return the new version."""
     user = draft.state.users[user_id]
     draft.put(replace(user, credentials_version=user.credentials_version + 1))
     return user.credentials_version + 1

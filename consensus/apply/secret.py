@@ -1,4 +1,4 @@
-"""Secrets and their versions."""
+"""Applies commands that create, update and delete versioned secrets."""
 
 from __future__ import annotations
 

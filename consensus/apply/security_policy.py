@@ -1,4 +1,4 @@
-"""Security policies: their rows, and the images that they refuse."""
+"""Applies commands for image security policies, and checks specs' images against those policies."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def delete(draft: Draft, command: DeleteSecurityPolicy) -> AnyOutcome:
 
 
 def refused_images(draft: Draft, spec: WorkloadSpec, strategy: Strategy | None = None) -> Refusal | None:
-    """A refusal if a policy blocks an image of `spec`, unless the app or job has had the image before.
+    """Return a refusal if a policy blocks an image of `spec`, unless the app or job has used that image before.
 
-    `strategy`: that of the deployment, whose hooks and variants may have images of their own.
+    `strategy` is the deployment's strategy, whose hooks and variants may have their own images.
     """
     if not draft.state.image_policies:
         return None

@@ -1,4 +1,7 @@
-"""Services, which are created for apps or by users. Each has its own virtual address."""
+"""Applies commands for services, each of which has a virtual IP address.
+
+A service is created either automatically for an app, or explicitly by a user.
+"""
 
 from __future__ import annotations
 
@@ -90,7 +93,7 @@ def _emit_update(draft: Draft, name: str, app: str | None = None) -> None:
 
 
 def _port_conflict(draft: Draft, service: Service) -> Refusal | None:
-    """A refusal if an app or another service already publishes a host port of `service`."""
+    """Return a refusal if an app or another service already publishes a host port of `service`."""
     for key in service.host_ports:
         port = PublishedPort(*key)
         app = draft.state.find_publisher(port)
@@ -103,7 +106,7 @@ def _port_conflict(draft: Draft, service: Service) -> Refusal | None:
 
 
 def _without_port(service: Service) -> Refusal | None:
-    """A refusal if an endpoint would need the number of a port that only the apps know by its name."""
+    """Return a refusal if an external endpoint has no port, while the target port is a name that only apps define."""
     name = next((port.target for port in service.ports if isinstance(port.target, str)), None)
     for i, endpoint in enumerate(service.endpoints if name else ()):
         if endpoint.port is None:
@@ -112,7 +115,7 @@ def _without_port(service: Service) -> Refusal | None:
 
 
 def port_taken(draft: Draft, port: PublishedPort, noun: str, owner: str, namespace: str) -> Refusal:
-    """The refusal of a host port that `owner`, an app or a service, publishes.
+    """Return the refusal for a host port that `owner`, an app or a service, already publishes.
 
     The message does not name an owner in another namespace that the user may not see.
     """

@@ -1,4 +1,4 @@
-"""Settings of the whole cluster."""
+"""Applies commands that change and reset cluster-wide settings."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def unset(draft: Draft, command: UnsetSetting) -> AnyOutcome:
 
 
 def _finish(draft: Draft, before: DomainSettings) -> AnyOutcome:
-    """Refuse values that exclude each other, and try failed certificates again if their settings have changed."""
+    """Reject conflicting domain settings, and retry failed certificate orders if their settings have changed."""
     domains = section_of(draft.state.settings, DomainSettings)
     if domains.http_port == domains.https_port:
         return invalid(f"domains.http_port and domains.https_port: expected two ports, got {domains.http_port} twice")
@@ -61,6 +61,6 @@ def _finish(draft: Draft, before: DomainSettings) -> AnyOutcome:
 
 
 def _kind(draft: Draft, key: str) -> SettingKind | None:
-    """None also if some node of the cluster does not know the setting yet."""
+    """Return a setting's definition, or None if it is unknown, or some node's version does not support it yet."""
     kind = kinds().get(key)
     return None if kind is None or kind.level > draft.state.feature_level else kind

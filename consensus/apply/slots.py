@@ -1,4 +1,8 @@
-"""Slots: the numbered places of an app's replicas. Each holds one wanted task, or two while one replaces another."""
+"""Chooses replica slots when an app scales up or down.
+
+A slot is a replica's number within its app, starting at 1. It holds one desired task, or two while one replaces the
+other.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from consensus.store.state import State
 
 
 def wanted_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:
-    """The wanted ones of `tasks`, which are of one app, by slot."""
+    """Group an app's desired tasks (those not being removed) by slot."""
     slots: dict[int, list[Task]] = {}
     for task in tasks:
         if task.wanted:
@@ -21,7 +25,7 @@ def wanted_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:
 
 
 def free_slots(taken: Iterable[int], count: int, preferred: Iterable[int] = ()) -> list[int]:
-    """`count` slot numbers that are not `taken`: first the `preferred` ones, then the lowest, from 1."""
+    """Return `count` slot numbers that are not `taken`: first the `preferred` ones, then the lowest from 1."""
     used = set(taken)
     slots = [slot for slot in preferred if slot not in used][:count]
     used.update(slots)
@@ -34,7 +38,7 @@ def free_slots(taken: Iterable[int], count: int, preferred: Iterable[int] = ()) 
 
 
 def usefulness(state: State, task: Task) -> tuple[bool, ...]:
-    """A sort key by which the most useful tasks come last: serving, running, placed and up-to-date ones."""
+    """Return a sort key that puts the most useful tasks last: serving, running, placed and up-to-date ones."""
     return (
         state.serves(task),
         task.status.state is TaskState.RUNNING,
@@ -44,11 +48,10 @@ def usefulness(state: State, task: Task) -> tuple[bool, ...]:
 
 
 def surplus(state: State, slots: dict[int, list[Task]], replicas: int) -> list[Task]:
-    """The tasks to remove so that `replicas` slots are left.
+    """Return the tasks to remove to scale down to `replicas` slots.
 
-    Slots that are least useful go first, then those on the node that has the most of them, the highest number first.
-    If replicas have data of their own, their health does not count: a short failure must not decide whose data stays
-    in use.
+    The least useful slots go first. Ties go to the node with the most replicas, and then to the highest slot number. If
+    replicas have their own data, their health is ignored: a brief failure must not decide whose data stays in use.
     """
 
     spec = next((state.specs.get((tasks[0].app, tasks[0].revision)) for tasks in slots.values()), None)

@@ -1,4 +1,4 @@
-"""The checkpoints of stacks."""
+"""Stores and deletes stack checkpoints: the saved pre-deploy state to which a stack can be rolled back."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ def set_checkpoint(draft: Draft, command: SetStackCheckpoint) -> AnyOutcome:
 
 
 def forget_checkpoint(draft: Draft, stack: str) -> None:
-    """Delete the checkpoint, unless an open deploy may still roll back to it."""
+    """Delete a stack's checkpoint, unless a deploy in progress may still roll back to it."""
     row = find_open_deploy(draft.state, stack)
     if stack in draft.state.last_deploys and (row is None or row.mode != "atomic"):
         draft.delete(StackCheckpoint, stack)
 
 
 def forget_with_last_app(draft: Draft, stack: str) -> None:
-    """Keep a later stack of this name from returning to the services of the one that is gone."""
+    """Delete the checkpoint once the stack has no apps, so that a later stack of that name cannot roll back to it."""
     if stack in draft.state.last_deploys and all(kind != "app" for kind, _ in list_members(draft.state, stack)):
         draft.delete(StackCheckpoint, stack)

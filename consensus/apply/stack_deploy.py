@@ -1,4 +1,8 @@
-"""The deploys of stacks: their start, their steps, their retention, and manual changes during them."""
+"""Applies the lifecycle of stack deploys: starting, advancing, superseding and pruning them.
+
+A stack is a group of apps and jobs that are deployed together, as from a Compose file. This module also records manual
+changes that users make while a deploy is in progress (*open*).
+"""
 
 from __future__ import annotations
 
@@ -81,10 +85,10 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         message = f"superseded by deploy {row.number} of {row.author.username}"
         update(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
         if previous.status is StackDeployStatus.FINISHING:
-            # Its services serve, and the old ones are gone.
+            # The previous deploy's services are already serving, and the old ones are gone.
             stack_state.make_current(draft, previous)
         if previous.mode == "atomic":
-            # What that deploy has taken down is expected back after a rollback.
+            # Apps that the previous deploy took down must come back after a rollback.
             down &= set(previous.down)
     elif previous is not None and previous.point is not None and previous.point.is_pending:
         draft.put(deploy_point.close(draft, previous))
@@ -124,7 +128,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
 
 
 def _make_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) -> DeployPoint:
-    """Return the recovery point of `row`. An open deploy before it gets to finish its migration first."""
+    """Return the recovery point of `row`. An earlier deploy still in progress finishes its migration first."""
     point = deploy_point.make_point(capture_working(draft.before, row.stack), row.objects)
     if draft.state.feature_level < STACK_STATES:
         return point
@@ -135,7 +139,7 @@ def _make_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) ->
 
 
 def _protect_migration(draft: Draft, stack: str, changes: Iterable[ObjectChange]) -> Refusal | None:
-    """Refuse changes that were planned before a migration got its node. The next plan waits for it."""
+    """Refuse changes that were planned before a migration started running. The next plan will wait for it."""
     is_changing = any(each.kind in ("app", "job") and each.change != "none" for each in changes)
     if draft.state.feature_level < STACK_STATES or not is_changing:
         return None
@@ -190,7 +194,7 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
 
 
 def _rebase(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
-    """Return a queued deploy as a change of the restored stack, instead of the one that it was submitted for."""
+    """Return a queued deploy rebased onto the restored stack, instead of the state that it was submitted for."""
     down = (short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app))
     row = replace(row, changes=changes, down=tuple(sorted(down)), continues=0, point=None)
     if not deploy_point.needs_point(draft.state, row):
@@ -199,14 +203,14 @@ def _rebase(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -
 
 
 def supersede(draft: Draft, stack: str, message: str, restore: int) -> None:
-    """End the stack's open deploy without a rollback, unless it waits for this restore."""
+    """Fail the stack's deploy in progress without a rollback, unless it is queued behind this restore."""
     row = find_open_deploy(draft.state, stack)
     if row is not None and not (row.status is StackDeployStatus.QUEUED and row.follows_restore == restore):
         update(draft, row, status=StackDeployStatus.FAILED, message=message)
 
 
 def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
-    """Store the next version of a deploy."""
+    """Store a deploy with `changes` and a new version, and apply the side effects of a status change."""
     before, row = row, replace(row, version=row.version + 1, **changes)
     if row.adoption is not None and row.adoption.is_open and row.status is not before.status:
         row = replace(row, adoption=_follow_status(draft, before, row, row.adoption))
@@ -222,7 +226,7 @@ def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
 
 
 def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
-    """Return the open adoption of a deploy whose status changes."""
+    """Advance a deploy's takeover of a Compose project to match the deploy's new status, and return it."""
     if row.status is StackDeployStatus.APPLYING:
         adopted_volumes.assign_anonymous(draft, row.stack, adoption)
         adopted_volumes.assign_hostnames(draft, row.stack, adoption)
@@ -243,7 +247,7 @@ def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption
 def _add_rollouts(
     state: State, stack: str, changes: Iterable[ObjectChange], *, only_unchanged: bool = False
 ) -> tuple[ObjectChange, ...]:
-    """Add the ids of the rollouts that lead to the wanted specs. The batch has only just created most of them."""
+    """Return `changes` with the ids of their apps' rollouts, most of which this batch has just created."""
 
     def add(change: ObjectChange) -> ObjectChange:
         is_known = (
@@ -257,7 +261,7 @@ def _add_rollouts(
 
 
 def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectChange, ...]:
-    """Return the changes of a deploy after one of its steps. The history keeps what the deploy was submitted with."""
+    """Merge the results of a step into the deploy's changes, which otherwise stay as they were submitted."""
     done = {(each.kind, each.name): each for each in applied}
 
     def merge(change: ObjectChange) -> ObjectChange:
@@ -269,14 +273,14 @@ def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectCha
 
 
 def _list_leaving(state: State, row: StackDeploy) -> list[App]:
-    """Return the apps that serve until the deploy's last stage. Its rollback does not restore them."""
+    """Return the apps that keep serving until the deploy's last stage deletes them. A rollback skips them."""
     changes = row.changes if state.feature_level >= STACK_STATES else ()
     names = (each.name for each in changes if (each.kind, each.change) == ("app", "delete") and each.is_deferred)
     return [app for name in names if (app := find_row(state, "apps", row.stack, name)) is not None]
 
 
 def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
-    """Keep the leader from giving a deploy's secrets and configs to the old code."""
+    """Mark a deploy's new secret and config versions as seen, so that the leader does not give them to old code."""
     for app in apps:
         stored = newest_versions(draft.state, app.spec).items() - newest_versions(draft.before, app.spec).items()
         if stored:
@@ -284,15 +288,16 @@ def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
 
 
 def _hold_restored_values(draft: Draft, stack: str) -> None:
-    """A rollback stores earlier values of secrets again. The apps have them already, and need no new containers."""
+    """Prevent restarts for the secret values that a rollback stores again, since the apps already have them."""
     if draft.state.feature_level >= STORED_SOURCES:
         _hold_new_versions(draft, list_rows(draft.state, "apps", stack))
 
 
 def _prune(draft: Draft, stack: str) -> None:
-    """Delete the oldest deploys, or first those that changed nothing. Clients may still be watching the last two.
+    """Prune a stack's deploy history, removing no-op deploys first and then the oldest.
 
-    From feature level 8 on, the newest successful deploys of code stay, too, however many others have followed.
+    The last two stay, because clients may still be watching them. From feature level 8 on, the newest successful code
+    deploys stay too, however many other deploys have followed.
     """
     rows = list_deploys(draft.state, stack)
     if len(rows) <= KEPT_DEPLOYS:
@@ -320,7 +325,7 @@ def _list_needed(state: State, stack: str, rows: Sequence[StackDeploy]) -> Itera
 
 
 def _list_good_code(rows: Iterable[StackDeploy]) -> list[StackDeploy]:
-    """Return the successful deploys of code. A settings change is one if it has repaired the deploy of a version."""
+    """Return the successful deploys that changed code, including settings changes that repaired a version."""
     found, last = [], None
     for row in (each for each in rows if each.status is StackDeployStatus.SUCCEEDED):
         version = row.source.commit, {spec.image for spec in row.objects.apps.values() if spec is not None}
@@ -331,9 +336,9 @@ def _list_good_code(rows: Iterable[StackDeploy]) -> list[StackDeploy]:
 
 
 def track(draft: Draft) -> None:
-    """At the end of an entry, record manual changes in open deploys, and delete the history of stacks that are gone.
+    """After an entry is applied, record manual changes in open deploys, and delete removed stacks' history.
 
-    A batch may delete the last app of a stack before it creates the next one, so no single command can tell.
+    This runs once per entry, because a batch may delete a stack's last app before it creates the next one.
     """
     if draft.state.secrets is not draft.before.secrets and draft.state.feature_level >= STACK_INTENT:
         _track_first_settings(draft)
@@ -358,7 +363,7 @@ def track(draft: Draft) -> None:
 
 
 def _track_first_settings(draft: Draft) -> None:
-    """Give a stack its row when its first settings are saved, so that it is listed before its first deploy."""
+    """Create a stack's row when its first settings are saved, so that it is listed before its first deploy."""
     for key in [key for table, key in draft.written if table == "secrets" and short(key) == SETTINGS_SECRET]:
         before, after = draft.before.secrets.get(key), draft.state.secrets.get(key)
         if (row := before or after) is None or any(
@@ -372,7 +377,10 @@ def _track_first_settings(draft: Draft) -> None:
 
 
 def _is_step(row: StackDeploy, written: Container[tuple[str, str]]) -> bool:
-    """Return whether an entry is a step of the deploy, or of the restore that it waits for. Both write their rows."""
+    """Return whether an entry is a step of the deploy, or of the restore that it waits for, and not a manual change.
+
+    Such steps write the deploy's or the restore's row.
+    """
     return ("stack_deploys", row.id) in written or (
         "restores",
         make_restore_id(row.stack, row.follows_restore),
@@ -400,7 +408,7 @@ def _note_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) ->
 
 def _was_updated(draft: Draft, before: Any, after: Any) -> bool:
     if isinstance(after, App):
-        # The rollback of a known deployment is no update: it makes the deploy fail.
+        # Rolling back a known deployment is not a manual update: it makes the deploy fail.
         rollout = draft.state.find_deployment(after)
         known = draft.before.deployments.get(after.rollout)
         return rollout is not None and (known is None or known.started_at_s is None)
@@ -409,7 +417,7 @@ def _was_updated(draft: Draft, before: Any, after: Any) -> bool:
 
 def _was_scaled(draft: Draft, before: App, after: App) -> bool:
     if returns_to_stop(draft.before, before) and before.updated_at_s != after.updated_at_s:
-        # A start keeps the number that the app still has.
+        # A manual start leaves the replica count unchanged here, so detect it by the update time.
         return True
     is_stopped_now = is_stopped(draft.state, after)
     return before.spec.replicas != after.spec.replicas or is_stopped(draft.before, before) != is_stopped_now

@@ -1,4 +1,7 @@
-"""The migrations of a deploy: lists them, records their results, and restores old versions without running them."""
+"""Tracks the migrations of a stack deploy: one-shot services and jobs that must run to completion.
+
+This module lists them and records their results. It also restores old versions of them without running them again.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ _UNFINISHED = (MigrationStatus.RUNNING, MigrationStatus.UNKNOWN)
 
 
 def list_migrations(objects: ReplacedObjects) -> list[str]:
-    """Return the apps whose completion other members wait for, and the jobs without a schedule."""
+    """Return the names of the apps whose completion others wait for, and of the jobs without a schedule."""
     specs: list[AppSpec | JobSpec] = [*filter(None, objects.apps.values()), *filter(None, objects.jobs.values())]
     needs = ((spec.namespace, each) for spec in specs for each in spec.depends_on if each.condition == "completed")
     awaited = {each.app.removeprefix(f"{namespace}/") for namespace, each in needs}
@@ -41,7 +44,10 @@ def list_migrations(objects: ReplacedObjects) -> list[str]:
 
 
 def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
-    """Return the deploy with its migrations, each tied to the revision that runs it unless its change is queued."""
+    """Return the deploy with a record for each migration, tied to the revision that runs it.
+
+    A migration whose change is still queued has no revision yet.
+    """
     if state.feature_level < STACK_STATES:
         return row
     is_queued = row.status is StackDeployStatus.QUEUED
@@ -57,7 +63,7 @@ def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
 
 
 def track_migrations(draft: Draft) -> None:
-    """At the end of an entry, record what it has changed about migrations. The versions of the deploys stay."""
+    """After an entry is applied, update the deploys' migration records, without bumping the deploys' versions."""
     state = draft.state
     if not (terms := state.list_terms(lookups.DEPLOYS_BY_MIGRATION)):
         return
@@ -83,7 +89,7 @@ def _find_workload(state: State, row: StackDeploy, name: str) -> App | Job | Non
 
 
 def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Migration:
-    """Return the next record. It loses its revision when the deploy has ended, and the result can no longer change."""
+    """Return a migration's updated record. Its revision is cleared once the deploy and the result are final."""
     found = _find_workload(state, row, name)
     if isinstance(found, App):
         seen = _observe_app(state, found, known.revision)
@@ -100,7 +106,7 @@ def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Mig
 
 
 def _observe_app(state: State, app: App, revision: int) -> MigrationStatus | None:
-    """Return None if the revision has no replicas."""
+    """Return the migration status of an app's revision, or None if the revision has no replicas."""
     tasks = [task for task in list_replicas(state, app) if task.revision == revision]
     if not tasks:
         return None
@@ -126,7 +132,7 @@ def _observe_job(state: State, job: Job, revision: int) -> MigrationStatus | Non
 
 
 def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
-    """Give these apps, whose wanted versions have succeeded before, that result instead of another run."""
+    """Mark these one-shot apps as completed instead of running them, because their versions succeeded before."""
     for name in sorted(names):
         if (app := find_row(draft.state, "apps", stack, name)) is None:
             continue
@@ -139,5 +145,5 @@ def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
             rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, update)
         restore_completion(draft, app := draft.state.apps[app.name])
         if not app.spec.replicas and (row := draft.state.stack_states.get(stack)) is not None:
-            # A stopped one has no replica that could show the result.
+            # A stopped app has no replica that could show the result, so record it in the stack's row.
             draft.put(replace(row, completed=row.completed | {name: app.revision}))

@@ -1,4 +1,8 @@
-"""The members of a stack as users would write them: as they are now, and as one version that is fit to be saved."""
+"""Captures a stack's members (apps, jobs and network policies) in the form in which users would write them.
+
+A capture shows either the members as they are now, or a consistent version that is suitable for saving, such as for a
+rollback.
+"""
 
 from __future__ import annotations
 
@@ -29,26 +33,29 @@ W = TypeVar("W", bound=WorkloadSpec)
 
 
 def list_rows(state: State, table: str, stack: str) -> list[Any]:
-    """Return the stack's apps, jobs or network policies, without those of a chart's hooks."""
+    """Return the stack's apps, jobs or network policies, excluding those of Helm chart hooks."""
     rows = list_labelled(state, table, stack, STACK_LABEL, stack)
     return [row for row in rows if HOOK_LABEL not in getattr(row, "spec", row).labels]
 
 
 def list_succeeded(state: State, stack: str) -> list[str]:
-    """Return the one-shots whose present specs have succeeded, for `ReplacedObjects.completed`."""
+    """Return the one-shot apps whose current specs have run successfully, for `ReplacedObjects.completed`."""
     apps = list_rows(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
     return sorted(short(app.name) for app in apps if has_succeeded(state, app))
 
 
 def map_stopped(state: State, stack: str) -> dict[str, int]:
-    """Return `ReplacedObjects.stopped`. An app whose own spec asks for no replicas is not stopped."""
+    """Return each stopped app's previous replica count, for `ReplacedObjects.stopped`.
+
+    An app whose own spec asks for no replicas does not count as stopped.
+    """
     apps = list_rows(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
     stops = filter(None, (state.stopped_apps.get(app.name) for app in apps if not app.spec.is_global))
     return dict(sorted((short(each.app), each.replicas) for each in stops if not each.by_spec))
 
 
 def capture_working(state: State, stack: str) -> ReplacedObjects:
-    """Return the members without what a failed deploy has left: its migration, and the services that wait for it."""
+    """Capture the stack, reverting a failed deploy's leftovers: its migration and the services waiting for it."""
     present = capture(state, stack, ReplacedObjects())
     apps = {short(app.name): app for app in list_rows(state, "apps", stack)}
     done = [
@@ -64,13 +71,14 @@ def capture_working(state: State, stack: str) -> ReplacedObjects:
             earlier[name] = row.baseline.apps.get(name)
     earlier = {name: spec and _stop(spec) if is_stopped(state, apps[name]) else spec for name, spec in earlier.items()}
     completed = {*done}.difference(earlier) | earlier.keys() & {*row.baseline.completed}
-    # The source has the rejected migration, too. What else that deploy has changed then counts as manual.
+    # Use the baseline's rendering, because the current source has the rejected migration too. That deploy's other
+    # changes then count as manual.
     rendering = row.baseline.rendering
     return replace(present, apps=_overlay(present.apps, earlier), completed=sorted(completed), rendering=rendering)
 
 
 def capture_stable(state: State, stack: str) -> ReplacedObjects:
-    """Return the current deploy with its manual changes. Unlike the present members, it is never half a deploy."""
+    """Capture the current deploy plus manual changes. Unlike the live members, this is never half-deployed."""
     row, deploy = state.stack_states.get(stack), find_open_deploy(state, stack)
     baseline, present = None if row is None else row.baseline, capture_working(state, stack)
     if deploy is None or deploy.status is StackDeployStatus.FINISHING or baseline is None or not baseline.apps:
@@ -79,7 +87,7 @@ def capture_stable(state: State, stack: str) -> ReplacedObjects:
 
 
 def list_rejected(state: State, stack: str) -> list[str]:
-    """Return the migrations that have not succeeded in the version that a failed deploy has given them."""
+    """Return the migrations that a failed deploy has left at a version that has not succeeded."""
     row = state.stack_states.get(stack)
     if row is None or row.baseline is None or not row.baseline.apps or find_open_deploy(state, stack) is not None:
         return []
@@ -117,7 +125,7 @@ def _stop(spec: AppSpec) -> AppSpec:
 
 
 def capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
-    """Return the members of the stack as they will be when its rollouts and the `pending` changes are done."""
+    """Capture the stack's members as they will be when its rollouts and the `pending` changes are done."""
     apps = (find_coming_spec(state, app) for app in list_rows(state, "apps", stack))
     jobs = (job.unpaused_spec for job in list_rows(state, "jobs", stack))
     files = find_row(state, "secrets", stack, STACK_LABEL)

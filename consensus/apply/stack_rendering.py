@@ -1,7 +1,7 @@
-"""Records a stack's source, and the rendered spec that each of its services has.
+"""Records a stack's *rendering*: its source files, and the spec that they yield for each service.
 
-An app's entry moves only when the app is created or its update takes over. Otherwise a failed update would look like a
-manual change that has undone it.
+Comparing the live specs with the rendering reveals manual changes. An app's rendered spec is updated only when the app
+is created or its update is promoted. Otherwise a failed update would look like a manual change that reverted it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
         app = find_row(state, "apps", stack, name)
         if app is None or not _is_running(state, app.rollout):
             continue
-        # A rollout from before this entry may be a manual one, whose failure says nothing about the render.
+        # A rollout that predates this entry may be manual, and then its failure says nothing about the rendering.
         is_own = app.rollout not in draft.before.deployments or (row is not None and name in row.updates)
         if is_own or spec != applied.get(name, spec):
             updates[name] = RenderedUpdate(app.rollout, spec)
@@ -44,14 +44,14 @@ def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
 
 
 def restore_rendering(draft: Draft, stack: str, rendering: Rendering | None) -> None:
-    """Install a rendering that no rollout has to bring, such as a recovery point's."""
+    """Install a rendering directly, without waiting for rollouts, as when restoring a recovery point."""
     if rendering is not None or stack in draft.state.stack_states:
         version = 0 if rendering is None else find_settings_version(draft.state, stack)
         stack_state.update(draft, stack, rendering=rendering, updates={}, rendered_settings=version)
 
 
 def settle_updates(draft: Draft, stack: str) -> None:
-    """Record the results of the rollouts that carried rendered specs, and have completed or failed."""
+    """Update the rendering for each rollout of a rendered spec that has completed or failed."""
     state, row = draft.state, draft.state.stack_states.get(stack)
     if row is None or row.rendering is None:
         return
@@ -71,7 +71,7 @@ def settle_updates(draft: Draft, stack: str) -> None:
 
 
 def _has_taken_over(deployment: Deployment) -> bool:
-    """A failed one-shot keeps its new spec, too."""
+    """Return whether the app kept the deployment's new spec, as it does after success or a failed one-shot."""
     is_kept = deployment.status is DeploymentStatus.FAILED and deployment.promoted
     return is_kept or deployment.status is DeploymentStatus.COMPLETED
 

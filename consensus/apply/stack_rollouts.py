@@ -1,4 +1,4 @@
-"""The rollouts and migrations that are under way in a stack, and what they mean for its next change."""
+"""Determines which rollouts and migrations in progress a stack's next change must wait for or abort."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from consensus.store.state import State
 
 
 class Blockers(Struct, frozen=True):
-    """What keeps apps from being updated now.
+    """The operations that prevent a stack's apps from being updated now.
 
     Attributes:
-        awaited: in words, what must end first.
+        awaited: descriptions of the operations that must end first.
         aborts: the ids of the rollouts to roll back.
-        later_aborts: those to roll back after the running migration, which may use their new replicas.
-        has_foreign: whether a user has started one of the rollouts, outside of a deploy.
+        later_aborts: the rollouts to roll back only after the running migration, which may use their new replicas.
+        has_foreign: whether a user started one of the rollouts outside of a stack deploy.
     """
 
     awaited: tuple[str, ...] = ()
@@ -42,7 +42,7 @@ class Blockers(Struct, frozen=True):
 
 
 def find_running_deployment(state: State, app: App) -> Deployment | None:
-    """Return the deployment that is changing the app, unless it only tries variants or is rolling back."""
+    """Return the deployment that is changing the app, unless it is an A/B test or is rolling back."""
     deployment = state.find_deployment(app)
     if deployment is None or isinstance(deployment.strategy, ABTesting):
         return None
@@ -50,13 +50,13 @@ def find_running_deployment(state: State, app: App) -> Deployment | None:
 
 
 def find_coming_spec(state: State, app: App) -> AppSpec:
-    """Return the spec to which the running deployment leads, or else the present one."""
+    """Return the spec that the app will have after its running deployment, or else its current spec."""
     deployment = find_running_deployment(state, app)
     return app.spec if deployment is None else target_spec(app, deployment)
 
 
 def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blockers:
-    """Return what a change of the stack must wait for. `updated`: the bare names of the apps that it updates."""
+    """Return the blockers of a stack change. `updated` holds the bare names of the apps that it updates."""
     known, abortable = set[str](), set[str]()
     for row in list_deploys(state, stack):
         known.update(each.deployment_id for each in (*row.changes, *(row.rollback_changes or ())))
@@ -82,7 +82,7 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
 
 
 def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
-    """Return what the next changes of an open deploy must wait for."""
+    """Return the blockers of the next step of a deploy in progress."""
     if row.status is StackDeployStatus.ROLLING_BACK:
         checkpoint = find_checkpoint(state, row)
         replaced = {} if checkpoint is None else checkpoint.before.apps
@@ -105,7 +105,7 @@ def _is_serving_repair(state: State, row: StackDeploy, change: ObjectChange) -> 
 
 
 def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
-    """Return whether no hook or one-shot of the rollout has started. Those must run to their end."""
+    """Return whether a rollout can be aborted: no hook or one-shot of it has started, as those must finish."""
     if find_lost_node(state, app) is not None:
         return True
     if rollout.promoted or rollout.step == 0:
@@ -118,7 +118,10 @@ def _has_placed(state: State, app: App, rollout: Deployment) -> bool:
 
 
 def _list_migrations(state: State, stack: str) -> Iterator[str]:
-    """Yield the running migrations and hooks in words. Replacing their database kills them, so any change waits."""
+    """Yield a description of each running migration and hook.
+
+    Any change must wait for them, because replacing their database would kill them.
+    """
     claims = list_conflicts(state, Step.DEPLOY, stack)
     yield from (each.describe() for each in claims if each.activity is Activity.MIGRATION)
     yield from released_conflicts.list_migrations(state, stack)

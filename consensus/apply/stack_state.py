@@ -1,4 +1,7 @@
-"""Moves the current deploy of a stack, in the entry that decides a result."""
+"""Maintains each stack's `StackState` row, which records its current deploy and its pre-deploy baseline.
+
+The current deploy changes in the same log entry that decides a deploy's or a restore's result.
+"""
 
 from __future__ import annotations
 
@@ -37,14 +40,17 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
 
 
 def record_baseline(draft: Draft, stack: str) -> None:
-    """Record what the stack was before this entry, which submits or starts a deploy."""
+    """Save the stack's state from before this entry, which submits or starts a deploy, as its baseline."""
     if (before := draft.before).feature_level >= STACK_STATES:
         started, completed = map_started(before, stack), map_completed(before, stack)
         update(draft, stack, baseline=capture_stable(before, stack), started=started, completed=completed)
 
 
 def map_started(state: State, stack: str) -> dict[str, int]:
-    """Return the revisions of the running services that wait for no migration. The deploy may add their first."""
+    """Return the revision of each running service that does not wait for a migration.
+
+    This is recorded because the deploy may add such a service's first migration.
+    """
     return {
         short(app.name): app.revision
         for app in sorted(list_rows(state, "apps", stack), key=lambda app: app.name)
@@ -59,7 +65,10 @@ def map_completed(state: State, stack: str) -> dict[str, int]:
 
 
 def record_rollback(draft: Draft, row: StackDeploy) -> None:
-    """The services that an automatic rollback restores have served before, whatever became of the migrations."""
+    """Record the services that an automatic rollback restores as started, whatever happened to the migrations.
+
+    They have served before, so they need not wait for any migration.
+    """
     apps = (app for app in list_rows(draft.state, "apps", row.stack) if short(app.name) not in row.down)
     started = {
         short(app.name): get_coming_revision(draft.state, app)
@@ -104,7 +113,7 @@ def make_current(draft: Draft, row: StackDeploy) -> None:
 
 
 def _find_kept_deploy(state: State, row: StackDeploy) -> StackDeploy | None:
-    """Return the superseded deploy to which `row` was rolled back. One that is not atomic is its rollback target."""
+    """Return the superseded deploy to which `row` was rolled back, or None. Only a non-atomic deploy can be that."""
     current = find_current_deploy(state, row.stack)
     present = capture(state, row.stack, ReplacedObjects())
     for each in reversed(list_deploys(state, row.stack)):
@@ -117,7 +126,7 @@ def _find_kept_deploy(state: State, row: StackDeploy) -> StackDeploy | None:
 
 
 def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> None:
-    """Make the objects of a restore, which has just been swapped in, the current deploy."""
+    """Make the objects that a restore has just swapped in the stack's current deploy."""
     state, stack = draft.state, row.stack
     if state.feature_level < STACK_STATES:
         return
@@ -135,7 +144,7 @@ def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> Non
         number=saved.number if is_own else 0,
         restore=row.number,
         created_at_s=saved.created_at_s,
-        # A repository is untrusted input, and must not name the run of another namespace.
+        # A backup repository is untrusted input, and must not be able to name another namespace's pipeline run.
         source=known.source if known and is_own else replace(saved.source, pipeline="", run_id=""),
         objects=replace(objects, completed=[name for name in list_migrations(objects) if name in objects.apps]),
     )

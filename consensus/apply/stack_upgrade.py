@@ -1,4 +1,7 @@
-"""Derives the rows of stacks once, when the cluster reaches feature level 7. No container starts or stops for it."""
+"""One-time migration that derives each stack's `StackState` row when the cluster reaches feature level 7.
+
+It starts and stops no containers.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ from consensus.store.state import State
 
 
 def derive_stack_states(draft: Draft) -> None:
-    """`draft.before` still has the old level, and so answers by the old rules."""
+    """Derive the state rows of all stacks from their deploy history.
+
+    `draft.before` still has the old feature level, so queries on it follow the old rules.
+    """
     for stack in sorted(draft.state.list_terms(lookups.DEPLOYS_BY_STACK)):
         for row in list_deploys(draft.state, stack):
             if row.status is StackDeployStatus.SUCCEEDED:
@@ -103,7 +109,7 @@ def _has_spec(state: State, app: App, spec: AppSpec | None, stored: AppSpec | No
 
 
 def _restore_migrations(draft: Draft, stack: str) -> dict[str, AppSpec | None]:
-    """Finish a rollback of the old kind, which left the rejected migrations. Returns their restored specs."""
+    """Complete a pre-level-7 rollback, which left the rejected migrations in place. Return their restored specs."""
     state, rows = draft.state, list_deploys(draft.state, stack)
     changes = [row for row in rows if not row.changes_nothing]
     if not changes or not rows[-1].status.is_final:

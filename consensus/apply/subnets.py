@@ -1,6 +1,6 @@
-"""Subnets of nodes. Each node that takes part in the overlay keeps its subnet until it is removed.
+"""Allocates overlay network subnets to nodes. A node keeps its subnet until it is removed.
 
-If the ranges are exhausted, a node works without a subnet, and an alert is raised until it gets one.
+If the address ranges are exhausted, a node works without a subnet, and an alert stays raised until it gets one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Cancels the pending migrations of a superseded deploy. They would change the data for a version that never serves."""
+"""Cancels the pending migrations of a stack deploy that a newer deploy has superseded.
+
+They would otherwise change the data for a version that never serves.
+"""
 
 from __future__ import annotations
 
@@ -39,13 +42,16 @@ def cancel_dropped(draft: Draft, previous: StackDeploy, row: StackDeploy) -> lis
 
 
 def _cancel(draft: Draft, row: StackDeploy, migration: App, created: Collection[str]) -> str:
-    """Return the result in words; "" if no run is pending. `created`: the apps that the working version lacks."""
+    """Cancel one pending migration, and describe the result. Return "" if no run is pending.
+
+    `created` holds the apps that the last working version of the stack lacks.
+    """
     state, name = draft.state, short(migration.name)
     started = {task.revision for task in list_replicas(state, migration) if task.node_id or has_ended(task)}
     update, is_new = find_running_deployment(state, migration), name in created and not started
     if not is_new and (update is None or update.new_revision in started):
         return ""
-    # What waits for the migration must not start without it, on the result of an older run.
+    # Services that wait for the migration must not start without it, based on the result of an older run.
     members = sorted(list_rows(state, "apps", row.stack), key=lambda app: app.name)
     added = (app for app in members if short(app.name) in created and _awaits(app.spec, name))
     if not is_new and (first := next(added, None)) is not None:

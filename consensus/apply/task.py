@@ -1,4 +1,7 @@
-"""Tasks: creation, placement, reports of their nodes, and removal."""
+"""Applies task commands: creation, placement on nodes, status reports from nodes, and removal.
+
+A task is the cluster's record of one replica of an app, or of one attempt of a job.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ from consensus.queries.writers import is_of_app, waits_for_node
 
 
 def mint_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
-    """Create a replica of `app` without a node. `revision` 0 is the app's own."""
+    """Create an unplaced task for a slot of `app`. A `revision` of 0 means the app's current revision."""
     task = _make_task(draft, app, slot, revision or app.revision)
     draft.put_task(task)
     return task
@@ -51,13 +54,13 @@ def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
 
 
 def restore_completion(draft: Draft, app: App) -> None:
-    """Give a one-shot the replicas of its earlier success. Like those of a removed node, they have no container."""
+    """Give a one-shot app completed tasks without containers, so that an earlier success is not run again."""
     status = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True, message="completed earlier; not run again")
     _restore_result(draft, app, status)
 
 
 def restore_failure(draft: Draft, app: App) -> None:
-    """Give a migration failed replicas, so that only a start or a deploy runs it again."""
+    """Give a migration failed tasks, so that it runs again only on an explicit start or a deploy."""
     message = "this version has not succeeded; the next start or deploy runs it"
     _restore_result(draft, app, TaskStatus(state=TaskState.FAILED, final=True, message=message))
 
@@ -79,7 +82,7 @@ def _restore_result(draft: Draft, app: App, status: TaskStatus) -> None:
 
 
 def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
-    """Tasks that are gone or have a node are skipped: the decision was made for an older state."""
+    """Assign tasks to nodes. Tasks that are gone or already placed are skipped, as the decision may be stale."""
     for placement in command.placements:
         task = draft.state.tasks.get(placement.task_id)
         if task is None or task.node_id is not None or not task.wanted or task.status.final:
@@ -108,7 +111,7 @@ def _takes(draft: Draft, node: Node, task: Task) -> bool:
 
 
 def _hold_devices(draft: Draft, node: Node, task: Task) -> bool:
-    """Give the task the devices that it needs on the node, and return whether there are enough."""
+    """Reserve the devices that the task needs on the node, and return whether there are enough."""
     state = draft.state
     needs = state.resolve_spec(task).device_needs
     if not needs:
@@ -123,7 +126,7 @@ def _hold_devices(draft: Draft, node: Node, task: Task) -> bool:
 
 
 def create(draft: Draft, command: CreateTasks) -> AnyOutcome:
-    """Slots with an up-to-date replica are skipped: the decision was made for an older state."""
+    """Create tasks for slots. Slots with an up-to-date replica are skipped, as the decision may be stale."""
     app = draft.state.apps.get(command.app)
     if app is None:
         return not_found("app", command.app)
@@ -163,7 +166,7 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
 
 
 def _preempt(draft: Draft, task: Task, by: str) -> Task:
-    """Store the reason in the task until it is gone."""
+    """Record in a task that the app `by` has preempted it, and emit an event."""
     by_app = draft.state.apps.get(by)
     foreign = by_app is not None and by_app.spec.namespace != draft.state.resolve_spec(task).namespace
     if foreign and draft.state.feature_level >= NAMES_PER_NAMESPACE:
@@ -176,7 +179,7 @@ def _preempt(draft: Draft, task: Task, by: str) -> Task:
 
 
 def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
-    """Replace tasks whose node is still lost. It may have come back since the leader's decision."""
+    """Replace the tasks whose node is still lost. A node may have come back since the leader's decision."""
     for task_id in command.task_ids:
         task = draft.state.tasks.get(task_id)
         if task is None or task.node_id is None:
@@ -188,7 +191,7 @@ def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
 
 
 def release(draft: Draft, task: Task) -> None:
-    """Take a task from a node that is gone. One that has done its work stays without one; others get a successor."""
+    """Detach a task from a node that is gone. A finished task stays, without a node; others are replaced."""
     if not draft.state.has_done_its_work(task):
         forget(draft, task, recreate=task.wanted)
         return
@@ -199,9 +202,9 @@ def release(draft: Draft, task: Task) -> None:
 
 
 def retire(draft: Draft, task: Task) -> None:
-    """Mark a task as unwanted, so that its agent removes it.
+    """Mark a task for removal by its node's agent.
 
-    Without an agent that could do so, the task is deleted at once, unless its successor has to wait for its end.
+    If no agent can remove it, delete the task immediately, unless its successor must wait for it to end.
     """
     node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
     if node is None or not (node.holds_tasks or waits_for_node(draft.state, task)):
@@ -216,9 +219,9 @@ def retire(draft: Draft, task: Task) -> None:
 
 
 def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
-    """Delete `task`. With `recreate`, its slot gets a new replica.
+    """Delete `task`. If `recreate` is true, create a new replica in its slot.
 
-    Events say that a running task has stopped if its agent removed it, and that it is lost if its node is lost.
+    For a running task, the emitted event says "stopped" if its agent removed it, and "lost" if its node is lost.
     """
     draft.delete_task(task)
     if task.status.state is TaskState.RUNNING:
@@ -259,7 +262,10 @@ def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
 
 
 def _note_stop(draft: Draft, task: Task) -> None:
-    """Restart the deadline of the app's deployment. Its version stays, so decisions that are under way still hold."""
+    """Restart the deadline of the app's deployment, because an old replica has been removed.
+
+    The deployment's version is not bumped, so that decisions in flight stay valid.
+    """
     app = draft.state.apps.get(task.app)
     deployment = None if app is None else draft.state.find_deployment(app)
     if deployment is not None and draft.state.feature_level >= PATIENT_ROLLOUTS:
@@ -271,7 +277,8 @@ def _refuse_lost(node_id: str, status: NodeStatus) -> Refusal:
 
 
 def _change_status(draft: Draft, old: Task, task: Task) -> None:
-    # Otherwise a worker whose runs are shorter than the watch of its update would never pass it.
+    # A recycling task counts as up. Otherwise a worker that exits more often than its update's monitoring period would
+    # never pass.
     is_up = task.serving or task.is_recycling
     if is_up is not (old.serving or old.is_recycling):
         task = replace(task, serving_since_s=draft.time_s if is_up else None)
@@ -305,7 +312,7 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
 
 
 def _note_ports(draft: Draft, task: Task) -> None:
-    """Keep the ports of a serving replica for its successors, which may start after it is gone."""
+    """Record a serving replica's listening ports for its successors, which may start after it is gone."""
     app, ports = draft.state.apps.get(task.app), task.status.ports
     if ports is not None and app is not None and is_of_app(app, task):
         declared = collect_declared_ports(draft.state.specs[task.app, task.revision]).intersection(ports)
@@ -315,7 +322,7 @@ def _note_ports(draft: Draft, task: Task) -> None:
 
 
 def _emit_run(draft: Draft, before: TaskStatus, task: Task) -> None:
-    """Emit that a run has ended or started. A run that was too short for a report in between has done both."""
+    """Emit container started and stopped events. A run that was too short to be reported as running gets both."""
     status = task.status
     was_running, runs = before.state is TaskState.RUNNING, status.state is TaskState.RUNNING
     new_run = status.restart_count > before.restart_count

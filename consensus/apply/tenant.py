@@ -1,7 +1,7 @@
-"""Tenants, their quotas and their isolation.
+"""Applies tenant commands, and enforces tenants' quotas and isolation.
 
-`overdraft` and `trespass` look at the whole effect of an entry, so they hold for every way to change an app, a job, a
-volume or a service: also for rollbacks, scaling and batches.
+`overdraft` and `trespass` check the whole effect of an entry. So they cover every way of changing an app, a job, a
+volume or a service, including rollbacks, scaling and batches.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def update(draft: Draft, command: UpdateTenant) -> AnyOutcome:
 
 
 def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
-    """The leader removes the replicas, and creates them again later. Runs of jobs end."""
+    """Suspend or resume a tenant. Suspending stops its job runs; the leader removes and later recreates replicas."""
     tenant = draft.state.tenants.get(command.tenant_id)
     if tenant is None:
         return not_found("tenant", command.tenant_id)
@@ -79,7 +79,7 @@ def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
         return Done()
     state = draft.state
     if command.suspended:
-        # In the same order on all nodes, as the events are.
+        # Use a sorted order, so that all nodes emit the events in the same order.
         for name in list_keys(state, "jobs", *tenant.namespaces):
             for run in state.list_runs(name):
                 if not run.status.finished:
@@ -143,7 +143,10 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
 
 
 def _end_scopes(draft: Draft, tenant_id: str) -> None:
-    """Removes a deleted tenant from roles, keys and login providers: their rights would pass to the next of its id."""
+    """Remove a deleted tenant from roles, API keys and login providers.
+
+    Otherwise their permissions would pass to the next tenant with the same id.
+    """
     for _, role in sorted(draft.state.roles.items()):
         kept = [permission for permission in role.permissions if permission.scope != f"tenant/{tenant_id}"]
         if kept != role.permissions:
@@ -158,7 +161,7 @@ def _end_scopes(draft: Draft, tenant_id: str) -> None:
 
 
 def _release(draft: Draft, user: User) -> None:
-    """Deletes a user who was created for a tenant that is deleted, unless the account has got other uses."""
+    """Delete a user who was created for a deleted tenant, unless the account has gained other uses."""
     if users.has_uses_beyond(draft.state, user, user.tenant):
         draft.put(replace(user, tenant=""))
     else:
@@ -166,7 +169,7 @@ def _release(draft: Draft, user: User) -> None:
 
 
 def contents(state: State, namespaces: Iterable[str]) -> Mapping[str, int]:
-    """Table → the number of rows in `namespaces`, without those that have none."""
+    """Return the number of rows in `namespaces` by table, omitting tables that have none."""
     wanted = frozenset(namespaces)
     tables = sorted({*NAMED_TABLES, "kept_copies"})
     return Counter(table for table in tables for _ in list_keys(state, table, *wanted))
@@ -188,7 +191,7 @@ def _change(draft: Draft, tenant: Tenant, **changes: Any) -> None:
     changed = replace(tenant, **changes)
     if changed != tenant:
         if replace(changed, members=tenant.members) != tenant:
-            # Its replicas may have to stop or to move, and others reach them or no longer do.
+            # Its replicas may have to stop or move, and their network isolation may change.
             draft.touched_apps.update(list_keys(draft.state, "apps", *tenant.namespaces, *changed.namespaces))
         changed = replace(changed, updated_at_s=draft.time_s)
         draft.put_tenant(changed)
@@ -204,7 +207,7 @@ def emit(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
 
 
 def trespass(draft: Draft) -> Refusal | None:
-    """A refusal if an app, a job or a volume that the entry wrote would overcome the isolation of its tenant."""
+    """Return a refusal if an app, a job or a volume that the entry wrote would break its tenant's isolation."""
     if not draft.state.tenants:
         return None
     for table, key in draft.written:
@@ -215,7 +218,7 @@ def trespass(draft: Draft) -> Refusal | None:
 
 
 def _not_isolated(draft: Draft, tenant: Tenant) -> Refusal | None:
-    """A refusal if the cluster, or something in the namespaces, does not allow the tenant's isolation."""
+    """Return a refusal if the cluster, or an existing object, is incompatible with the tenant's isolation level."""
     if not tenant.isolates:
         return None
     state = draft.state
@@ -223,7 +226,7 @@ def _not_isolated(draft: Draft, tenant: Tenant) -> Refusal | None:
         return conflict(
             f"isolation_level: {tenant.isolation_level} needs the network between containers, which no node has"
         )
-    # The first one by name, so that all nodes refuse in the same words.
+    # Report the first one by name, so that all nodes produce the same message.
     isolated = [name for each in (tenant, *state.tenants.values()) if each.isolates for name in each.namespaces]
     tables = ("apps", "jobs", "volumes")
     rows = (getattr(state, table)[key] for table in tables for key in list_keys(state, table, *isolated))
@@ -255,9 +258,9 @@ def _overcomes(state: State, row: App | AppSpec | Job | Volume) -> Refusal | Non
 
 
 def overdraft(draft: Draft) -> Refusal | None:
-    """A refusal if a tenant uses more than before the entry, and more than it may.
+    """Return a refusal if the entry increases a tenant's usage beyond its quota.
 
-    A lowered quota, and a namespace that a tenant gets, stop nothing, but refuse further growth.
+    Lowering a quota or adding a namespace to a tenant stops nothing; only further growth is refused.
     """
     before = draft.before
     names = [key for table, key in draft.written if table == "volume_policies"]

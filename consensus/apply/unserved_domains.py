@@ -1,4 +1,4 @@
-"""Raises and resolves the alert about the saved domains of a stack that nothing serves."""
+"""Maintains the alert about domains that are saved in a stack's settings, but that no app serves."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consensus.store.tables import find_namespace
 
 
 def track(draft: Draft) -> None:
-    """At the end of an entry, update the alert of each stack whose apps, deploys or rendering it has written."""
+    """After an entry is applied, update the alert of each stack whose apps, deploys or settings it wrote."""
     before, state = draft.before, draft.state
     if state.feature_level < STACK_INTENT or not (before.stack_states or state.stack_states):
         return
@@ -24,7 +24,7 @@ def track(draft: Draft) -> None:
         elif table in ("apps", "stack_deploys", "secrets"):
             stacks.add(find_namespace(state, table, key) or find_namespace(before, table, key) or "")
     for stack in sorted(stacks):
-        # The result of an open deploy decides, because it may be rolled back.
+        # Wait for the result of a deploy in progress, because it may be rolled back.
         if (stack in state.stack_states or stack in before.stack_states) and find_open_deploy(state, stack) is None:
             _update(draft, stack)
 
@@ -37,5 +37,6 @@ def _update(draft: Draft, stack: str) -> None:
         return
     more = f"; `hivemind stack info {stack}` lists {len(domains) - 1} more" * (len(domains) > 1)
     message = explain_unserved_domain(state, stack, domains[0]) + more
-    # Stacks are no resources. The settings put the alert into the stack's namespace, whichever service is deleted.
+    # An alert needs a resource, and a stack is not one. Using the settings secret keeps the alert in the stack's
+    # namespace, whichever service is deleted.
     alert.raise_kind(draft, AlertKind.DOMAIN_UNSERVED, stack, Severity.WARNING, f"secret/{settings.name}", message)

@@ -1,4 +1,7 @@
-"""Makes snapshots due before updates, records them, and deletes those that newer ones replace."""
+"""Automatic volume snapshots before app updates: requests them, records them, and prunes old ones.
+
+A requested snapshot is *due* until the volume's node has taken it.
+"""
 
 from __future__ import annotations
 
@@ -25,11 +28,11 @@ from consensus.store.names import make_key
 from consensus.store.state import State
 
 _LONGEST_STEM = 45
-"""With ``-before-`` and ten digits, a name has the 63 characters that it may have."""
+"""Maximum length of a snapshot name's stem, so that with ``-before-`` and ten digits it fits 63 characters."""
 
 
 def list_covered_volumes(state: State, app: App, specs: Iterable[AppSpec]) -> list[Volume]:
-    """Return the volumes that get a snapshot if `app` is updated to `specs`: those with data in a pool."""
+    """Return the volumes to snapshot when `app` is updated to `specs`: written volumes in a storage pool."""
     if not state.storage_pools or not get_snapshot_limit(state):
         return []
     return [volume for volume in list_written_volumes(state, app.name, specs) if is_in_pool(state, volume.name)]
@@ -50,7 +53,7 @@ def list_written_volumes(state: State, owner: str, specs: Iterable[WorkloadSpec]
 
 
 def list_reached_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> list[Volume]:
-    """Return the volumes that get a snapshot before a `pre` hook: also those of the apps that it may call."""
+    """Return the volumes to snapshot before a `pre` hook, including those of the apps that it may call."""
     volumes = {volume.name: volume for volume in list_covered_volumes(state, app, specs)}
     seen, waiting = {app.name}, list(specs)
     while waiting:
@@ -66,9 +69,10 @@ def list_reached_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> li
 def make_due(
     draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...], *, is_repair: bool, hook: str = ""
 ) -> None:
-    """Have the volume's node take a snapshot before a container of `revisions` writes to it.
+    """Request a snapshot, to be taken before any container of `revisions` writes to the volume.
 
-    With `hook`, the id of a deployment, the node takes it at once, and the deployment's `pre` hook waits for it.
+    If `hook` is a deployment's id, the node takes the snapshot immediately, and that deployment's `pre` hook waits for
+    it.
     """
     state = draft.state
     known = list_update_snapshots(state, volume.name)
@@ -83,7 +87,7 @@ def make_due(
 
 
 def make_due_for_deploy(draft: Draft, volume: Volume, deploy: str, app: str, revision: int, *, is_repair: bool) -> str:
-    """Have the volume's node take a snapshot at once, because a container of `app` waits. Returns its key."""
+    """Request an immediate snapshot for a stack deploy, for which a container of `app` waits. Return its key."""
     due = UpdateSnapshot(
         name=_mint_name(draft, volume), app=app, due_for=(revision,), is_repair=is_repair, deploy=deploy
     )
@@ -101,7 +105,10 @@ def _mint_name(draft: Draft, volume: Volume) -> str:
 
 
 def extend_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
-    """Let `revisions` wait for the snapshot for which the app's present revision still waits, as in a stopped app."""
+    """Make `revisions` also wait for a snapshot that is still due for the app's current revision.
+
+    That happens in a stopped app, for example.
+    """
     extended = [
         replace(each, due_for=(app.revision, *revisions))
         if each.app == app.name and app.revision in each.due_for
@@ -143,7 +150,7 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
     draft.put(snapshot)
     copy_record.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
     if due.deploy:
-        # The waiting container would take another snapshot of the same data.
+        # Drop the waiting container's own request, which would take another snapshot of the same data.
         others = [each for each in others if each.app != due.app or due.due_for[0] not in each.due_for or each.hook]
     _put(draft, volume.name, [*others, replace(due, due_for=(), hook="", problem="")])
     _delete_unused(draft, _list_replaced(draft.state, volume.name, due))
@@ -151,7 +158,10 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
 
 
 def _list_replaced(state: State, volume: str, new: UpdateSnapshot) -> list[str]:
-    """Return the snapshots beyond the limit. Deploys and each app have their own, since one deploy makes several."""
+    """Return the snapshots beyond the retention limit.
+
+    Stack deploys and each app have separate limits, because one deploy takes several snapshots.
+    """
     taken = [each for each in list_update_snapshots(state, volume) if not each.due_for]
     alike = (each for each in taken if bool(each.deploy) == bool(new.deploy))
     own = [each for each in alike if new.deploy or each.app == new.app or each.app not in state.apps]
@@ -160,10 +170,11 @@ def _list_replaced(state: State, volume: str, new: UpdateSnapshot) -> list[str]:
 
 
 def forget_volume(draft: Draft, volume: Volume) -> None:
-    """Update the records before a user deletes a volume or a snapshot.
+    """Update the snapshot records before a user deletes a volume or a snapshot.
 
-    A volume's automatic snapshots go with it. They stay if its data is out of reach, as that data does. Those in use
-    become ordinary snapshots, so that they still count in quotas when their use ends.
+    A volume's automatic snapshots are deleted with it, unless its data is unreachable, in which case they are kept like
+    that data. Snapshots that are in use become ordinary snapshots, so that they count against quotas when their use
+    ends.
     """
     if volume.is_automatic_snapshot:
         _unlist(draft, volume)
@@ -180,7 +191,7 @@ def forget_volume(draft: Draft, volume: Volume) -> None:
 
 
 def forget_node(draft: Draft, node_id: str) -> None:
-    """Forget the automatic snapshots on a removed node. If its machine joins again, they are kept copies."""
+    """Drop the automatic snapshots on a removed node. If its machine rejoins, they show up as retained data."""
     state = draft.state
     taken = sorted(each.name for row in state.update_snapshots.values() for each in row.snapshots if not each.due_for)
     _delete_unused(draft, [name for name in taken if state.volumes[name].node_id == node_id])

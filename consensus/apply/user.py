@@ -1,4 +1,4 @@
-"""Users, API keys, revoked tokens."""
+"""Applies commands for users, API keys and revoked tokens."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
 
 
 def plan_password_change(state: State, user_id: str, password_hash: str) -> UpdateUser | Batch:
-    """The command that sets a password and revokes the user's API keys, in a form that all nodes can apply."""
+    """Return a command that sets a password and revokes the user's API keys, in a form all nodes can apply."""
     change = UpdateUser(user_id=user_id, password_hash=password_hash)
     if state.feature_level >= BOUND_CREDENTIALS:
         return replace(change, revoke_keys=True)
@@ -86,14 +86,14 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     draft.delete(User, user.id)
     if user.id in draft.state.provider_users:
         draft.delete(ProviderUser, user.id)
-    # A later user of the same name must not inherit the stacks.
+    # A later user of the same name must not inherit the pipelines.
     for _, pipeline in sorted(draft.state.pipelines.items()):
         if pipeline.owner is not None and pipeline.owner.user_id == user.id:
             draft.put(replace(pipeline, owner=None))
     second_factor.forget(draft, user.id)
     revoke_keys(draft, find_keys(draft.state, user.id))
     if draft.state.feature_level >= BOUND_CREDENTIALS:
-        # A cloud machine that is starting has its token from the cluster: no user has seen it.
+        # Spare the tokens of starting cloud machines: the cluster issued them, and no user has seen them.
         starting = {machine.joining.token_id for machine in draft.state.cloud_machines.values() if machine.joining}
         for token_id, token in sorted(draft.state.join_tokens.items()):
             if token.created_by == user.id and token_id not in starting:
@@ -105,7 +105,7 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
 
 
 def has_uses_beyond(state: State, user: User, tenant_id: str) -> bool:
-    """Whether the user has a role, a group, a tenant of their own, or a place in another tenant than `tenant_id`."""
+    """Return whether the user has a role or a group, owns a tenant, or is in a tenant other than `tenant_id`."""
     return (
         bool(user.role)
         or any(user.id in group.members for group in state.groups.values())
@@ -114,7 +114,7 @@ def has_uses_beyond(state: State, user: User, tenant_id: str) -> bool:
 
 
 def _is_last_admin(draft: Draft, user_id: str) -> bool:
-    """Only local admins count, so that one is left when a provider fails."""
+    """Return whether this is the last local admin. Login provider users do not count, as the provider can fail."""
     admins = (user.id for user in draft.state.users.values() if user.role == Role.ADMIN)
     return [each for each in admins if each not in draft.state.provider_users] == [user_id]
 
@@ -142,12 +142,12 @@ def delete_api_key(draft: Draft, command: DeleteApiKey) -> AnyOutcome:
 
 
 def find_keys(state: State, user_id: str) -> set[str]:
-    """The ids of the user's API keys."""
+    """Return the ids of the user's API keys."""
     return set(state.find(lookups.API_KEYS_BY_CREATOR, user_id))
 
 
 def find_with_descendants(state: State, key_ids: Set[str]) -> set[str]:
-    """`key_ids` with the ids of all keys that were created with these keys, directly or not."""
+    """Return `key_ids` plus the ids of all keys that were created with those keys, directly or indirectly."""
     keys = state.api_keys
     return {key.id for key in keys.values() if any(each.id in key_ids for each in trace_lineage(keys, key))}
 

@@ -1,4 +1,4 @@
-"""Versions of secrets and config files: which are kept, who uses them, and when they were used last."""
+"""Shared versioning logic for secrets and config files: retention, usage checks and access times."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ V = TypeVar("V", bound=Versioned)
 
 
 def with_version(draft: Draft, row: V, by: str, version_type: type[Any], **content: Any) -> V:
-    """`row` with its next version, a new `version_type`. Versions that are old and unused are deleted."""
+    """Store a new version of type `version_type`, prune old unused versions, and return the updated `row`."""
     table, number = TABLE_OF[type(row)].name, row.version + 1 if row.versions else 1
     draft.put(
         version_type(
@@ -43,27 +43,27 @@ def with_version(draft: Draft, row: V, by: str, version_type: type[Any], **conte
 
 
 def changed(draft: Draft, row: V, by: str, **fields: Any) -> V:
-    """`row` with those of `fields` that are not None. If that changes nothing, `row` itself."""
+    """Return `row` updated with the `fields` that are not None, or `row` itself if nothing changes."""
     given = {name: value for name, value in fields.items() if value not in (None, getattr(row, name))}
     return replace(row, **given, updated_at_s=draft.time_s, updated_by=by) if given else row
 
 
 def update_rights(draft: Draft, row: Versioned, command: UpdateSecret | UpdateConfigFile) -> Refusal | None:
-    """Change the recorded rights of the versions that `row` had before the command."""
+    """Update the author permissions recorded for an existing version, on approval or after a label change."""
     relabelled = row if command.labels is None else replace(row, labels=command.labels)
     if command.approve is not None:
         if command.approve not in row.versions:
             return invalid(f"approve: expected one of the versions {row.versions}, got {command.approve}")
         draft.put(replace(get_version(draft.state, row, command.approve), author_rights="nodes"))
     elif command.author_rights and find_object_key(relabelled) != find_object_key(row):
-        # Labels decide as which key of which object manifests read the value.
+        # The labels decide which Kubernetes object and key the value appears as, so changing them counts as authorship.
         rights = find_least(command.author_rights, find_author_rights(draft.state, row))
         draft.put(replace(get_version(draft.state, row), author_rights=rights))
     return None
 
 
 def in_use(draft: Draft, row: Versioned, noun: str) -> Refusal | None:
-    """A refusal if anything uses `row`."""
+    """Return a refusal if anything uses `row`."""
     table = TABLE_OF[type(row)].name
     names = data_uses.list_users(draft.state, table, row.name)
     if table == "secrets":
@@ -75,7 +75,7 @@ def in_use(draft: Draft, row: Versioned, noun: str) -> Refusal | None:
 
 
 def forget(draft: Draft, row: Versioned, version_type: type[Any]) -> None:
-    """Delete `row` with all versions."""
+    """Delete `row` and all its versions."""
     for number in row.versions:
         draft.delete(version_type, version_id(row.name, number))
     draft.delete(type(row), row.name)
@@ -86,7 +86,7 @@ def emit(draft: Draft, event_type: EventType, row: Versioned) -> None:
 
 
 def note_access(draft: Draft, task: Task) -> None:
-    """Record that a container that uses secrets has started."""
+    """Record the access time of each secret that a newly started container mounts."""
     if not draft.state.secrets:
         return
     for mount in data_uses.list_data_mounts(draft.state.resolve_spec(task), "secrets"):

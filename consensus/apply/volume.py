@@ -1,4 +1,4 @@
-"""Named volumes."""
+"""Applies commands that create and delete named volumes, and binds local volumes to nodes on first use."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from consensus.queries.volume_groups import make_default_policy
 def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
     """Create the volumes that `spec` mounts and that do not exist yet.
 
-    A volume that belongs to one replica is created when the replica gets its node.
+    A per-replica volume is created later, when its replica is placed on a node.
     """
     for mount in spec.all_volumes:
         if mount.name not in draft.state.volumes and not mount.per_replica:
@@ -34,13 +34,13 @@ def provide_volumes(draft: Draft, spec: WorkloadSpec) -> None:
 
 
 def volume_taken(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
-    """A refusal if a replica would get a volume that was not made for the app."""
+    """Return a refusal if a replica would get an existing volume that was not created for the app."""
     reason = explain_taken_volume(draft.state, spec, replicas)
     return conflict(f"volumes: {reason}") if reason else None
 
 
 def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> AnyOutcome:
-    """Create a volume. `per_node`: see `volume_group.set_default_policy`."""
+    """Create a volume. `per_node` is passed on to `volume_group.set_default_policy`."""
     volume = command.volume
     if volume.name in draft.state.volumes:
         return conflict(f"volume {volume.name!r} already exists")
@@ -73,7 +73,7 @@ def seal_options(draft: Draft, command: SealMountOptions) -> AnyOutcome:
 def bind_first(draft: Draft, task: Task) -> None:
     """Bind the local volumes of `task` that have no node yet to the node of `task`."""
     spec = draft.state.specs[task.app, task.revision]
-    # Those with copies come first, because the others follow them into the storage pool.
+    # Bind replicated volumes first, because the others follow them into the storage pool.
     for mount in sorted(spec.all_volumes, key=lambda mount: mount.policy is None or (mount.policy.copies or 1) == 1):
         name = mount.of_slot(task.slot).name
         volume = draft.state.volumes.get(name)
@@ -93,7 +93,7 @@ def bind_first(draft: Draft, task: Task) -> None:
 
 
 def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
-    """Bind a local volume without a node to the node of `task`, which may then create it."""
+    """Bind an unbound local volume to the node of `task`, and allow that node to create it empty."""
     volume_group.set_default_policy(draft, volume.name, per_node=bool(task.bound_to))
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
@@ -101,7 +101,7 @@ def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
 
 
 def used_by(name: str, users: list[Task]) -> Refusal | None:
-    """A refusal if there are `users` of the volume."""
+    """Return a refusal that names the tasks in `users`, or None if there are none."""
     if not users:
         return None
     return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}")

@@ -1,4 +1,7 @@
-"""The commands that give a volume other data: after a restore or a move, from a kept copy, by an undo, or empty."""
+"""Applies the commands that replace a volume's data: restore, move, undo, and reset to empty.
+
+A volume's data is a *copy* on one node. Replaced data normally becomes a *kept* copy, which can be restored later.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,10 @@ from consensus.store.names import find_or_make_key
 
 
 def refuse_switch(draft: Draft, step: Step, volume: str) -> Refusal | None:
-    """A refusal if another operation uses the volume. Requests wait for their turn first, with `BeginOperation`."""
+    """Return a refusal if another operation is using the volume.
+
+    API requests avoid this by queueing first, with `BeginOperation`.
+    """
     claim = find_switch_conflict(draft.state, step, volume) if volume in draft.state.volumes else None
     return None if claim is None else conflict(claim.explain_refusal())
 
@@ -109,7 +115,8 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return conflict(f"{loading}: wait for its end")
     if problem := explain_no_restart(state, volume.name, copy.node_id):
         return conflict(problem)
-    # What nobody could look at may have been replaced for long, so that the present data is worth as much.
+    # If the copy does not expire, it may be old enough for the current data to be worth as much. So keep that without
+    # expiry too.
     order = Undo(cause="an undo", index=draft.index, expires=copy.expires)
     return go_back(draft, volume, copy, order) or Done()
 
@@ -137,14 +144,14 @@ def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
 
 
 def go_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo) -> Refusal | None:
-    """Give the volume a kept copy while its apps run, and replace their replicas. A refusal has changed nothing."""
+    """Switch a volume back to a kept copy, and replace its running replicas. A refusal changes nothing."""
     if not copy.found or is_away(draft.state, copy.node_id):
         return conflict(f"the earlier data is on node {copy.node_id}, which is away or has not reported it yet")
     return _restart_users(draft, volume, copy.node_id, lambda: _put_back(draft, volume, copy, order))
 
 
 def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, order: Undo) -> Refusal | None:
-    """Give the volume a new copy while its apps run, and replace their replicas."""
+    """Switch a volume to a new copy, and replace the running replicas that use it."""
     state, volume = draft.state, draft.state.volumes[name]
     if is_away(state, node_id) or copy_id(engine_name) in state.discarded_copies:
         return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
@@ -161,7 +168,7 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
 
 
 def swap(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo) -> None:
-    """Give a volume that no container uses a new or a kept copy."""
+    """Switch a volume that no container is using to a new or a kept copy."""
     volume_group.exchange_data(draft, volume.name, node_id, engine_name)
     if volume.node_id is None:
         volume_group.set_default_policy(draft, volume.name)
@@ -169,7 +176,7 @@ def swap(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Un
 
 
 def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[[], None]) -> Refusal | None:
-    """Call `switch`, which gives the volume data on `node_id`, and replace the replicas that have the present data."""
+    """Call `switch` to give the volume its data on `node_id`, and replace the replicas that use the old data."""
     state, name = draft.state, short(volume.name)
     users = [task for task in list_active_users(state, volume.name) if task.node_id is not None]
     if run := next((task.run for task in users if task.run), ""):
@@ -190,7 +197,7 @@ def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[
 
 
 def _make_lasting(draft: Draft, cause: str) -> Undo | None:
-    """Return the note for data that `cause` replaces, and that stays until a user deletes it."""
+    """Return an undo record that keeps the data that `cause` replaces until a user deletes it."""
     return Undo(cause=cause, index=draft.index, expires=False) if can_undo(draft.state) else None
 
 
@@ -199,7 +206,7 @@ def _put_back(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo | None) 
     volume_group.exchange_data(draft, name, copy.node_id, copy.engine_name)
     copy_record.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=short(name))
     for other in map(state.live_copies.__getitem__, state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, copy.engine_name)):
-        # The machine's former node may still have a record of it.
+        # If the machine has rejoined under another name, its former node may still have a record of this copy.
         if (other.volume, other.node_id) != (name, volume.node_id):
             copy_record.disown(draft, other)
     _switch(draft, volume, copy.node_id, copy.engine_name, line=draft.mint(), order=order)
@@ -265,7 +272,7 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
 
 
 def _restore(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo | None) -> None:
-    """Begin a new line with data that `order` has chosen."""
+    """Switch the volume to a restored copy, starting a new data lineage."""
     line = draft.mint()
     if order is not None and draft.state.feature_level >= RESTORED_LINES:
         volume = replace(volume, restored_line=line)
@@ -275,9 +282,9 @@ def _restore(draft: Draft, volume: Volume, node_id: str, engine_name: str, order
 def _switch(
     draft: Draft, volume: Volume, node_id: str, engine_name: str, *, line: str, order: Undo | None = None
 ) -> None:
-    """Make a copy the volume's data, and keep the data that `order` replaces.
+    """Make a copy the volume's live data, and keep the replaced data with the undo record `order`.
 
-    Without `engine_name` the copy was made below feature level 4, and its node claims it.
+    An empty `engine_name` means that the copy was made below feature level 4, and its node will claim it.
     """
     if volume.node_id is not None:
         home = find_live_copy(draft.state, volume.name, volume.node_id)

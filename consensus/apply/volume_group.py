@@ -1,7 +1,11 @@
-"""Groups of volumes with copies: their members, mirrors and fences. `volume_writer` changes their writer.
+"""Applies commands for replicated volumes: their policies, groups, mirrors and fences.
 
-Only `_discard` lets a node remove a mirror, and only while the writer has the data or a user has deleted the volume.
-A mirror that loses its record in another way is kept by its node.
+Volumes that are mounted together form a *group*, which is replicated as a unit from its *writer* node to its *mirror*
+nodes. A *fence* stops a cut-off writer from writing, so that a mirror can safely take over. `volume_writer` changes a
+group's writer.
+
+A node deletes a mirror only after `_discard`, which is called only while the writer has the data or after a user has
+deleted the volume. If a mirror loses its record in any other way, its node keeps the data.
 """
 
 from __future__ import annotations
@@ -95,9 +99,10 @@ def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
 
 
 def set_default_policy(draft: Draft, volume: str, *, per_node: bool = False) -> None:
-    """Give a volume that is about to get its first data the cluster's defaults, unless it has a policy.
+    """Apply the cluster's default policy to a volume that is about to get its first data, unless it has a policy.
 
-    `per_node`: the data is for a replica of a global app, which no other node takes over, so it gets no copies.
+    `per_node` means that the data belongs to a replica of a global app. No other node would take it over, so it gets no
+    mirrors.
     """
     policy = make_default_policy(draft.state, volume)
     if per_node:
@@ -164,7 +169,10 @@ def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
 
 
 def _check_arrangement(draft: Draft, command: ArrangeGroups, before: Sequence[VolumeGroup]) -> Refusal | None:
-    """The leader has planned on an older state. No mirror may go while it could be the only data."""
+    """Return a refusal if the leader's regrouping plan has become stale.
+
+    No mirror may be removed while it could hold the only copy of the data.
+    """
     state, names = draft.state, [name for plan in command.plans for name in plan.volumes]
     if any(group.writer != command.writer or group.failover or has_lost_writer(state, group) for group in before):
         return conflict(f"node {command.writer!r} no longer has the data of the volumes")
@@ -188,7 +196,7 @@ def _check_arrangement(draft: Draft, command: ArrangeGroups, before: Sequence[Vo
 def make_group(
     draft: Draft, volumes: Sequence[str], writer: str, keys: Mapping[str, str], before: Sequence[VolumeGroup] = ()
 ) -> VolumeGroup:
-    """Return a group without mirrors. It has the `keys`, the lease and the history of the groups `before` it."""
+    """Return a new group without mirrors, which inherits `keys` and the lease and history of the groups `before`."""
     promoted = [group for group in before if group.promotion and not group.keys.keys().isdisjoint(volumes)]
     last = max(promoted, key=lambda group: group.promotion.at_s if group.promotion else 0.0, default=None)
     return VolumeGroup(
@@ -219,7 +227,7 @@ def _apply_plan(draft: Draft, group: VolumeGroup, plan: GroupPlan) -> VolumeGrou
 
 
 def put_group(draft: Draft, group: VolumeGroup) -> None:
-    """Store the group, and withdraw the orders to remove snapshots that it needs again."""
+    """Store the group, and cancel the pending deletion of any mirror data that it needs again."""
     draft.put_volume_group(group)
     for key, node_id in sorted(_list_places([group])):
         if mirror_id(key, node_id) in draft.state.mirror_discards:
@@ -227,7 +235,10 @@ def put_group(draft: Draft, group: VolumeGroup) -> None:
 
 
 def _list_places(groups: Iterable[VolumeGroup]) -> set[tuple[str, str]]:
-    """Return the key and the node of all snapshots, with those that writers keep for their next increments."""
+    """Return (replication key, node) for every node that holds the groups' snapshots.
+
+    This includes the writers, which keep snapshots as the base of the next incremental transfer.
+    """
     return {(key, node) for each in groups for key in each.keys.values() for node in (each.writer, *each.mirror_ids)}
 
 
@@ -237,9 +248,9 @@ def _discard(draft: Draft, key: str, node_id: str) -> None:
 
 
 def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
-    """Take a volume out of its group, before it is deleted or gets other data.
+    """Remove a volume from its group, before it is deleted or its data is replaced.
 
-    Its mirrors are discarded only if the writer has the data. Otherwise they may be all that is left of it.
+    Its mirrors are discarded only if the writer has the data. Otherwise they may be the only copies left.
     """
     if deleted and volume in draft.state.volume_policies:
         draft.delete(VolumePolicy, volume)
@@ -252,14 +263,15 @@ def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
     draft.delete_volume_group(group)
     keys = {name: key for name, key in group.keys.items() if name != volume}
     if keys:
-        # The epoch stays, because the rounds of the others are still of one instant.
+        # Keep the epoch, because the remaining volumes' snapshots are still consistent with each other.
         draft.put_volume_group(replace(group, keys=keys))
 
 
 def exchange_data(draft: Draft, volume: str, node_id: str, engine_name: str) -> None:
-    """Prepare the volume's group, before the copy `engine_name` on the node becomes the volume's data.
+    """Prepare a volume's group for the copy `engine_name` on the node to become the volume's data.
 
-    In the writer's pool the mirrors stay, and get only the differences. In the new epoch none takes over before that.
+    If the copy is in the writer's storage pool, the mirrors stay and receive only the differences. A new epoch keeps
+    them from taking over before that. Otherwise the volume leaves its group.
     """
     state = draft.state
     group = find_group(state, volume)
@@ -287,7 +299,7 @@ def set_in_sync(draft: Draft, command: SetInSync) -> AnyOutcome:
     if isinstance(group, Refusal):
         return group
     if group.failover is not None or has_lost_writer(draft.state, group):
-        # A writer that has failed must not disqualify its successors.
+        # A failed writer must not be able to disqualify the mirrors that could succeed it.
         return conflict(f"node {group.writer!r} counts as lost")
     if command.version != group.in_sync_version or not set(command.node_ids) <= set(group.mirror_ids):
         return conflict("the replicas have changed meanwhile")
@@ -331,7 +343,7 @@ def forget_node(draft: Draft, node_id: str) -> None:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """Prepare the state of a backup for a new cluster, whose nodes keep the mirrors that they find."""
+    """Delete all groups after a cluster restore. The new cluster's nodes keep any mirror data that they find."""
     for _, group in sorted(draft.state.volume_groups.items()):
         draft.delete_volume_group(group)
     for order_id in sorted(draft.state.mirror_discards):
@@ -348,7 +360,7 @@ def report_fence(draft: Draft, command: ReportFence) -> AnyOutcome:
     if isinstance(group, Refusal):
         return group
     if group.failover is not None:
-        # The leader counts on the fence and the length of the lease as they were when the writer was lost.
+        # The failover relies on the fence and the lease length from when the writer was lost.
         return conflict(f"node {group.writer!r} counts as lost")
     if group.fence != "off":
         group = replace(group, fence="wanted" if command.problem else "armed", unfenced=command.problem)

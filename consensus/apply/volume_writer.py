@@ -1,4 +1,7 @@
-"""Gives a group of volumes another writer: by a handover, which loses nothing, or by a failover."""
+"""Moves a group of replicated volumes to a new writer node, by a handover or by a failover.
+
+A handover is a planned move that loses no data. A failover promotes a mirror after the writer is lost.
+"""
 
 from __future__ import annotations
 
@@ -263,7 +266,7 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
     if refusal := _check_copies(draft, group.volumes, command.engine_names):
         return refusal
     if draft.state.feature_level >= OBSERVED_DATABASES:
-        # Without an order, the mirror has refused to take over unless it still had their WAL.
+        # In an automatic failover, the mirror would have refused to take over unless it still had these databases' WAL.
         confirmed = list_confirmed_databases(draft.state, group, to)
         whole = (name for name in confirmed if not failover.ordered or name in command.whole_databases)
         group = replace(group, lossless_databases=tuple(whole))
@@ -273,11 +276,12 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         group = replace(group, former_addresses=list_writer_addresses(draft.state, group))
     for each in list_placed_users(draft.state, group):
         if each.node_id == to:
-            # It has that node's own data of a global app, which becomes a kept copy.
+            # This task of a global app uses the new writer's own data, which is about to become a kept copy.
             task.retire(draft, each)
     for name in group.volumes:
         source = find_live_copy(draft.state, name, group.writer)
-        # A copy that a person has accepted may be older than the backups, which then must not be thinned out.
+        # A manual failover starts a new lineage: the accepted copy may be older than the backups, which then must not
+        # be pruned.
         line = draft.mint() if source is None or failover.ordered else source.line
         base = _make_base(draft, group, name, command.snapshots[name], line) if name in command.snapshots else None
         copy_record.retire(draft, draft.state.volumes[name], group.writer, "failed_over", base=base)
@@ -315,7 +319,10 @@ def _check_copies(draft: Draft, volumes: list[str], engine_names: Mapping[str, s
 
 
 def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str, load: DumpLoad | None = None) -> None:
-    """`load`: a dump that the copy has a part of. The node then ends that restore."""
+    """Make a copy on the node the volume's live data.
+
+    `load` is a partly loaded database dump that the copy contains. The node then ends that restore.
+    """
     volume = draft.state.volumes[name]
     copy_record.retire(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
@@ -323,12 +330,12 @@ def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str, lo
 
 
 def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
-    """Begin a new epoch, in which the old writer is a mirror, and take the group's tasks from that node."""
+    """Start a new epoch with `to` as the writer and the old writer as a mirror, and move its tasks off it."""
     former = group.writer
     others = [each for each in (*group.mirror_ids, former) if each != to and is_member(draft.state, each)]
     changed = replace(group, writer=to, epoch=draft.index, mirrors=tuple(map(Mirror, others)))
     if draft.state.feature_level >= UNDO:
-        # It was about a move from the former writer.
+        # Clear the last failure, which concerned a move from the former writer.
         changed = replace(changed, setback=None)
     if to != former:
         changed = replace(changed, long_lease_s=0.0, extended_at=0, lag_bounds={}, no_room="")

@@ -1,7 +1,7 @@
-"""The wording of refusals, and of the alerts that commands raise.
+"""Selects the wording of refusals and stored alerts by feature level.
 
-They are part of the fingerprint and of the audit log, so all nodes must word them equally. A text therefore changes
-only from a feature level on.
+These texts are part of the replica fingerprint and of the audit log, so all nodes must produce the same words. A text
+can therefore change only at a new feature level.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from consensus.log.features import STANDARD_TERMS
 from consensus.outcomes import Refusal
 
 REWORDED_SINCE = 3
-"""The feature level from which on refusals no longer have the wording of version 0.2.0."""
+"""The feature level from which refusals no longer use the wording of version 0.2.0."""
 
 RELEASED = {
     " already exists": " exists already",
@@ -20,7 +20,7 @@ RELEASED = {
     "delete it and deploy it as ": "delete it and deploy it anew as ",
     "has not reported its capabilities": "has not told what its machine has",
 }
-"""Today's phrases, and those of version 0.2.0."""
+"""Maps current phrases to their wording in version 0.2.0."""
 
 
 STANDARD = {
@@ -81,15 +81,15 @@ STANDARD = {
     "was given to another node": "was assigned to another node",
     "was given up, and will be tried again": "failed, and will be retried",
 }
-"""Phrases of version 0.6.0, and what replaces them from the level `STANDARD_TERMS` on.
+"""Maps phrases of version 0.6.0 to their replacements from the `STANDARD_TERMS` level on.
 
-The sources keep the older phrase, because messages also quote the errors of nodes. Replacing in the other direction
-would change those quotations while older nodes, which do not replace them, are in the cluster.
+The source code keeps the older phrases, because messages also quote errors from nodes. Replacing in the other direction
+would alter those quotations while the cluster still has older nodes, which do no replacing.
 """
 
 
 def standardize(message: str, feature_level: int) -> str:
-    """Return `message` with the phrases of `STANDARD` replaced, if all nodes do that."""
+    """Return `message` with the phrases of `STANDARD` replaced, if the cluster's feature level allows it."""
     if feature_level >= STANDARD_TERMS:
         for released, standard in STANDARD.items():
             message = message.replace(released, standard)
@@ -97,7 +97,7 @@ def standardize(message: str, feature_level: int) -> str:
 
 
 def reworded(refusal: Refusal, feature_level: int) -> Refusal:
-    """`refusal` in the words of the cluster's feature level."""
+    """Return `refusal` in the wording of the cluster's feature level."""
     message = standardize(refusal.message, feature_level)
     if feature_level < REWORDED_SINCE:
         for today, released in RELEASED.items():

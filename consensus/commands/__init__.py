@@ -1,8 +1,8 @@
 """Commands: the entries of the replicated log, one file per resource type.
 
-A command contains a decision, never the logic that made it. Applying is deterministic: it reads no clock, random
-numbers or network, so every node gets the same state from the same entries. Commands are encoded as msgpack maps with a
-type tag; new fields need a default.
+A command contains a decision, never the logic that made it. Applying a command is deterministic: it uses no clock,
+random numbers or network, so every node computes the same state from the same entries. Commands are encoded as msgpack
+maps with a type tag; new fields need a default.
 
 base.py            the base class of all commands, and the generic commands for simple resource types
 access.py          roles, groups, and notes for the audit log
@@ -335,7 +335,7 @@ from consensus.commands.volume_group import (
 
 
 class Batch(Command, frozen=True):
-    """All of `commands`, in order, or none of them. Batches do not nest."""
+    """Apply all of `commands` in order, or none of them. Batches cannot be nested."""
 
     commands: list[AnyCommand]
 

@@ -1,4 +1,4 @@
-"""Roles, groups and the audit log."""
+"""Raft commands that manage roles and groups, and write to the audit log."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ class CreateRole(Command, frozen=True):
 
 
 class UpdateRole(Command, frozen=True):
-    """Replaces the role of the same name, except its time of creation."""
+    """Replace the role with the same name, keeping its creation time."""
 
     role: OwnRole
 
 
 class DeleteRole(Command, frozen=True):
-    """Refused while a user, a group or an API key has the role."""
+    """Delete a role. Rejected while a user, a group or an API key has it."""
 
     name: str
 
@@ -30,7 +30,7 @@ class CreateGroup(Command, frozen=True):
 
 
 class UpdateGroup(Command, frozen=True):
-    """Replaces the group of the same name, except its time of creation."""
+    """Replace the group with the same name, keeping its creation time."""
 
     group: Group
 
@@ -40,15 +40,15 @@ class DeleteGroup(Command, frozen=True):
 
 
 class MarkAuditExport(Command, frozen=True):
-    """The leader has sent the audit log up to a record."""
+    """Record how far the leader has exported the audit log."""
 
     mark: ExportMark
 
 
 class RecordAccess(Command, frozen=True):
-    """A node's batch of audit notes for requests that need no other command, such as logins and denied requests.
+    """Store a node's batch of audit records for requests that propose no command, such as logins and denials.
 
-    `key_uses` has the times (Unix seconds) at which API keys were last used, by their ids.
+    `key_uses` maps API key ids to the times (Unix seconds) at which the keys were last used.
     """
 
     notes: list[AuditNote] = field(default_factory=list)

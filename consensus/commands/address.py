@@ -1,4 +1,4 @@
-"""Floating addresses."""
+"""Raft commands that manage floating IP addresses."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from consensus.model.address import FloatingAddress
 
 
 class CreateAddress(CreateRow[FloatingAddress], frozen=True):
-    """Replaces a suspended row. `apply` sets the fields that are not the user's."""
+    """Create a floating address, replacing a suspended one. `apply` fills in the fields that users do not set."""
 
 
 class DeleteAddress(DeleteRow[FloatingAddress], frozen=True):
@@ -15,7 +15,7 @@ class DeleteAddress(DeleteRow[FloatingAddress], frozen=True):
 
 
 class AssignAddress(Command, frozen=True):
-    """Sets both fields of an address at a cloud provider."""
+    """Set the current and the desired node of a floating address at a cloud provider."""
 
     address: str
     assigned_to: str | None = None
@@ -23,7 +23,7 @@ class AssignAddress(Command, frozen=True):
 
 
 class AnnounceHolder(Command, frozen=True):
-    """Makes the event for an address on a LAN that the leader has seen at another node than before."""
+    """Emit an event because the leader has seen a floating address on a LAN move to another node."""
 
     address: str
     node_id: str

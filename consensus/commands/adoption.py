@@ -1,4 +1,7 @@
-"""The steps of adopting a compose project. `deploy` is the id of the deploy. The project's node may repeat each."""
+"""Raft commands for the steps of adopting a running Docker Compose project into a stack.
+
+`deploy` is the id of the adopting deploy. The project's node may safely repeat each command.
+"""
 
 from __future__ import annotations
 
@@ -13,33 +16,33 @@ class ReportAdoptionProgress(Command, frozen=True):
 
 
 class StopAdoptedProject(Command, frozen=True):
-    """Records the containers with their restart policies. Only then may the node change them."""
+    """Record the project's containers and their restart policies. The node may change them only after this."""
 
     deploy: str
     containers: tuple[AdoptedContainer, ...]
 
 
 class BindAdoptedVolumes(Command, frozen=True):
-    """Makes the finished copies the data of their volumes, which lets the deploy start."""
+    """Make the finished data copies the data of their volumes, which lets the deploy start."""
 
     deploy: str
 
 
 class AbortAdoption(Command, frozen=True):
-    """Rolls the deploy back. Refused once the volumes are bound."""
+    """Roll back the adopting deploy. Rejected once the volumes are bound."""
 
     deploy: str
     reason: str
 
 
 class RevertAdoption(Command, frozen=True):
-    """Records that the node has restored the project. `problem` says what it could not restore."""
+    """Record that the node has restored the original Compose project. `problem` says what it could not restore."""
 
     deploy: str
     problem: str = ""
 
 
 class DeleteAdoption(Command, frozen=True):
-    """Deletes the history of a stack that has nothing but a failed adoption."""
+    """Delete the history of a stack that consists only of a failed adoption."""
 
     stack: str

@@ -1,4 +1,4 @@
-"""Alerts."""
+"""Raft commands that raise, resolve and acknowledge alerts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class ResolveAlert(Command, frozen=True):
 
 
 class AcknowledgeAlert(Command, frozen=True):
-    """The user `username` has seen the alert."""
+    """Record that the user `username` has seen the alert."""
 
     alert_id: str
     username: str

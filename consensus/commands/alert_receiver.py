@@ -1,4 +1,4 @@
-"""Receivers of alerts, silences, and what the receivers have got."""
+"""Raft commands that manage alert receivers and silences, and record the notifications that were sent."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class DeleteSilence(DeleteRow[Silence], frozen=True):
 
 
 class RecordSentAlerts(Command, frozen=True):
-    """`receiver` has got the alerts `begun`, and the ends of the alerts with the ids `ended`."""
+    """Record that `receiver` was notified of the new alerts `begun`, and of the resolved alerts with ids `ended`."""
 
     receiver: str
     begun: list[Alert] = field(default_factory=list)

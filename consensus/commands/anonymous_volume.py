@@ -1,4 +1,4 @@
-"""Anonymous volumes. The agents of nodes propose these commands."""
+"""Raft commands for anonymous volumes, which containers get without a spec naming them. Node agents propose them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from consensus.commands.base import Command
 
 
 class ClaimAnonymousVolumes(Command, frozen=True):
-    """Gives a container that is about to be created its slot's volumes at `paths`, and creates those that are missing.
+    """Assign the replica slot's volumes at `paths` to a container about to be created, creating missing ones.
 
-    If the data is on another node, the task is removed, and its successor is placed there.
+    If the data is on another node, the task is removed, and its replacement is placed on that node.
 
     Attributes:
-        container: the name of a sidecar or init container; "" for the main one.
+        container: the name of a sidecar or init container, or "" for the main container.
     """
 
     node_id: str
@@ -21,10 +21,10 @@ class ClaimAnonymousVolumes(Command, frozen=True):
 
 
 class AdoptAnonymousVolumes(Command, frozen=True):
-    """Creates volumes for the data that an existing container has in volumes of the engine alone.
+    """Create cluster volumes for data that an existing container has in volumes known only to the engine.
 
     Attributes:
-        sources: the engine's names of these volumes, by their paths in the container.
+        sources: the engine's names for those volumes, by their paths in the container.
     """
 
     node_id: str
@@ -34,7 +34,7 @@ class AdoptAnonymousVolumes(Command, frozen=True):
 
 
 class EndVolumeAdoption(Command, frozen=True):
-    """Records that the data of an adopted volume was copied into it."""
+    """Record that the data of an adopted volume has been copied into it."""
 
     node_id: str
     volume: str

@@ -1,4 +1,4 @@
-"""Apps: changes by users, and the leader's autoscaling and placement of global apps."""
+"""Raft commands for apps: changes by users, and the leader's autoscaling and placement of global apps."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ class DeployApp(Command, frozen=True):
 
 
 class ScaleApp(Command, frozen=True):
-    """Changes an app's number of replicas.
+    """Change an app's replica count.
 
-    A change by the app's autoscaling has a `reason`, and is refused if the app no longer has `previous` replicas.
+    A change by the autoscaler has a `reason`, and is rejected if the app no longer has `previous` replicas.
     """
 
     name: str
@@ -23,22 +23,22 @@ class ScaleApp(Command, frozen=True):
 
 
 class PlaceGlobalApp(Command, frozen=True):
-    """The leader's decision that exactly these nodes run a replica of a global app."""
+    """Run a replica of a global app on exactly these nodes. Proposed by the leader."""
 
     name: str
     node_ids: list[str]
 
 
 class StopApp(Command, frozen=True):
-    """Removes all replicas of an app, and keeps their number for its start."""
+    """Remove all replicas of an app, and remember their number for the next start."""
 
     name: str
 
 
 class StartApp(Command, frozen=True):
-    """Starts a stopped app, or replaces those of its replicas that have ended.
+    """Start a stopped app, or replace its exited replicas.
 
-    `replicas` is the number for an app without a record of its stop, such as one that an earlier version has stopped.
+    `replicas` is the count to use if the stop was not recorded, as for an app stopped by an earlier version.
     """
 
     name: str

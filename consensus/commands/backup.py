@@ -1,4 +1,4 @@
-"""Scheduled backups: requests by users, decisions by the leader and reports by nodes."""
+"""Raft commands for scheduled volume backups: user requests, leader decisions and node reports."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ class CreateBackupSchedule(Command, frozen=True):
 
 
 class UpdateBackupSchedule(Command, frozen=True):
-    """Replaces the whole spec. A running backup is not affected."""
+    """Replace a backup schedule's whole spec. A running backup is not affected."""
 
     spec: BackupSpec
 
 
 class DeleteBackupSchedule(Command, frozen=True):
-    """Deletes the schedule. The stored backups remain."""
+    """Delete a backup schedule. The stored backups remain."""
 
     name: str
 
 
 class TriggerBackup(Command, frozen=True):
-    """Begins a backup now, at a user's request."""
+    """Start a backup now, at a user's request."""
 
     name: str
 
 
 class BeginBackup(Command, frozen=True):
-    """The leader's decision to begin backup `number`. A second command with the same number has no effect.
+    """Start backup `number`. Proposed by the leader; a second command with the same number has no effect.
 
     Attributes:
-        scheduled_at_s: the due time, in Unix seconds; None for a retry after a failure.
-        skip: if not empty, the reason why no backup is made at this due time.
+        scheduled_at_s: the scheduled time in Unix seconds, or None for a retry after a failure.
+        skip: if not empty, the reason why this scheduled backup is skipped.
     """
 
     name: str
@@ -44,10 +44,10 @@ class BeginBackup(Command, frozen=True):
 
 
 class EndBackup(Command, frozen=True):
-    """Backup `number` has ended, as its node reports, or the leader if that node is lost.
+    """Record the result of backup `number`. Proposed by its node, or by the leader if that node is lost.
 
-    `stored_number` is the number in the backup's name, if the target had higher ones than the cluster knows of. The
-    other fields are those of `BackupResult`.
+    `stored_number` is the number in the backup's name, if the target had higher numbers than the cluster knew of. The
+    other fields are as in `BackupResult`.
     """
 
     name: str
@@ -61,14 +61,17 @@ class EndBackup(Command, frozen=True):
 
 
 class BeginVerification(Command, frozen=True):
-    """Has the volume's node read the newest backup back whole. `scheduled_at_s` is None at a user's request."""
+    """Make the volume's node verify the newest backup by reading all of it back.
+
+    `scheduled_at_s` is None if a user requested the verification.
+    """
 
     name: str
     scheduled_at_s: float | None = None
 
 
 class EndVerification(Command, frozen=True):
-    """Verification `number` has ended. The other fields are those of `BackupResult`."""
+    """Record the result of verification `number`. The other fields are as in `BackupResult`."""
 
     name: str
     number: int

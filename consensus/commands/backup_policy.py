@@ -1,4 +1,4 @@
-"""The backup policy, and the backups of stacks."""
+"""Raft commands for the cluster's backup policy, and for the stack backups (recovery points) made under it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consensus.model.recovery_point import RepositoryAccess
 
 
 class SetBackupPolicy(Command, frozen=True):
-    """Creates or replaces the policy. With another repository, no stack has a backup yet."""
+    """Create or replace the backup policy. If the repository changes, all stacks count as not backed up."""
 
     access: RepositoryAccess
     repository_id: str
@@ -21,17 +21,20 @@ class UpdateBackupPolicy(Command, frozen=True):
 
 
 class DeleteBackupPolicy(Command, frozen=True):
-    """Stops all backups. The repository stays as it is."""
+    """Delete the backup policy, which stops all backups. The repository is left unchanged."""
 
 
 class MarkRepositoryExposed(Command, frozen=True):
-    """A node that knows the repository's key is being locked out."""
+    """Record that a node that knows the backup repository's key is being locked out of the cluster."""
 
     node_id: str
 
 
 class SetStackBackupSettings(Command, frozen=True):
-    """`included_by` approves the host paths. Without one, the earlier approval stays."""
+    """Set a stack's backup settings.
+
+    `included_by` is the person who approves backing up the host paths. If it is None, the earlier approval stays.
+    """
 
     stack: str
     settings: StackBackupSettings
@@ -39,7 +42,7 @@ class SetStackBackupSettings(Command, frozen=True):
 
 
 class RequestStackBackups(Command, frozen=True):
-    """Has the leader back up stacks as soon as possible, and `with_state` the cluster state, too."""
+    """Ask the leader to back up the stacks as soon as possible, and also the cluster state if `with_state` is set."""
 
     stacks: tuple[str, ...]
     with_state: bool = False
@@ -51,7 +54,7 @@ class BeginStackBackup(Command, frozen=True):
 
 
 class EndStackBackup(Command, frozen=True):
-    """Records the result of a backup. `check` is what it has found in the repository, if it has looked."""
+    """Record the result of a stack backup. `check` is the result of checking the repository, if that was done."""
 
     stack: str
     point: str
@@ -60,14 +63,17 @@ class EndStackBackup(Command, frozen=True):
 
 
 class ForgetRecoveryPoint(Command, frozen=True):
-    """A user deletes a recovery point, so it no longer counts as the stack's last good backup."""
+    """Record that a user deleted a recovery point, so that it no longer counts as the stack's last good backup."""
 
     stack: str
     point: str
 
 
 class RecordPointPresence(Command, frozen=True):
-    """The leader has looked for a stack's last good backup. `problem`: why the repository lacks it; "" if it has it."""
+    """Record whether the leader found a stack's last good backup in the repository.
+
+    `problem` says why the backup is missing, or is "" if it is present.
+    """
 
     stack: str
     point: str
@@ -75,9 +81,9 @@ class RecordPointPresence(Command, frozen=True):
 
 
 class RecordBackupCheck(Command, frozen=True):
-    """Records a check of a stack's recovery points, or without a `report` the `error` that prevented it.
+    """Record a check of a stack's recovery points or, if there is no `report`, the `error` that prevented it.
 
-    It is refused if backup `next_number` has begun meanwhile.
+    Rejected if backup `next_number` has started in the meantime.
     """
 
     stack: str
@@ -87,13 +93,16 @@ class RecordBackupCheck(Command, frozen=True):
 
 
 class ForgetStackBackup(Command, frozen=True):
-    """Deletes the row of a stack that is no longer covered. Its recovery points stay."""
+    """Delete the backup status of a stack that the policy no longer covers. Its recovery points remain."""
 
     stack: str
 
 
 class RecordStateUpload(Command, frozen=True):
-    """An upload of the cluster state has ended. `handled` is `StateUploads.requested` of the uploaded state."""
+    """Record the result of uploading a backup of the cluster state.
+
+    `handled` is the value of `StateUploads.requested` in the uploaded state.
+    """
 
     handled: int
     error: str = ""

@@ -1,4 +1,4 @@
-"""The base of all commands, and the commands of nouns that need no others."""
+"""The base class of all Raft commands, and generic create, update and delete commands for simple resources."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ R = TypeVar("R", bound=Struct)
 
 
 class Command(Struct, frozen=True, kw_only=True, tag=True, omit_defaults=True):
-    """Base of all commands; the tag is the class name."""
+    """Base class of all commands. The class name is the type tag in the encoded log entry."""
 
 
 class CreateRow(Command, Generic[R], frozen=True):
-    """Adds `row` to the table of its type; refused if that has a row of the same key."""
+    """Add `row` to the table for its type. Rejected if a row with the same key exists."""
 
     row: R
 
 
 class UpdateRow(Command, Generic[R], frozen=True):
-    """Replaces the whole row that has the key of `row`; refused if there is none."""
+    """Replace the whole row that has the same key as `row`. Rejected if there is none."""
 
     row: R
 
 
 class DeleteRow(Command, Generic[R], frozen=True):
-    """Deletes the row whose key is `name` from the table of type `R`; refused if there is none."""
+    """Delete the row with the key `name` from the table for type `R`. Rejected if there is none."""
 
     name: str

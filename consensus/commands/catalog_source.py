@@ -1,4 +1,4 @@
-"""The sources of the catalogue."""
+"""Raft commands that manage the sources of the app catalog."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ from consensus.model.catalog_source import CatalogSource
 
 
 class SetCatalogSource(Command, frozen=True):
-    """With `is_first`, nothing changes if the source has a row already: another node may have read it, too."""
+    """Create or replace a catalog source.
+
+    With `is_first`, an existing source is left unchanged, because another node may have read it at the same time.
+    """
 
     source: CatalogSource
     is_first: bool = False

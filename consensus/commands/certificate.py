@@ -1,4 +1,4 @@
-"""Certificates of domains."""
+"""Raft commands that manage TLS certificates for domains."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from consensus.model.secret import DataKey
 
 
 class CreateCertificate(Command, frozen=True):
-    """Stores an uploaded certificate. It takes the place of one that the leader has obtained under the same name.
+    """Store an uploaded certificate, replacing any that the leader has obtained under the same name.
 
     Attributes:
-        data_key: the key that seals the certificate's private key. The state already has it, unless this is its first
-            use.
+        data_key: the key that encrypts the certificate's private key. The state already has it, unless this is its
+            first use.
     """
 
     row: Certificate
@@ -20,7 +20,7 @@ class CreateCertificate(Command, frozen=True):
 
 
 class ReplaceCertificate(Command, frozen=True):
-    """Gives an uploaded certificate new contents. `data_key` is as in `CreateCertificate`."""
+    """Replace the contents of an uploaded certificate. `data_key` is as in `CreateCertificate`."""
 
     name: str
     issued: IssuedCertificate
@@ -28,19 +28,19 @@ class ReplaceCertificate(Command, frozen=True):
 
 
 class DeleteCertificate(Command, frozen=True):
-    """Deletes a certificate that no route names."""
+    """Delete a certificate that no route refers to."""
 
     name: str
 
 
 class RenewCertificate(Command, frozen=True):
-    """Asks the leader for a new certificate now, also if the last attempt has failed."""
+    """Ask the leader to obtain a new certificate now, even if the last attempt failed."""
 
     name: str
 
 
 class RequestCertificate(Command, frozen=True):
-    """By the leader: a certificate for `domain`, for the apps of `namespace`. It does not exist yet."""
+    """Record that the apps in `namespace` need a new certificate for `domain`. Proposed by the leader."""
 
     domain: str
     namespace: str
@@ -48,12 +48,14 @@ class RequestCertificate(Command, frozen=True):
 
 
 class ReportOrder(Command, frozen=True):
-    """By the leader: the order of a certificate under way; None: it has ended without one.
+    """Record the ACME order in progress for a certificate. Proposed by the leader.
+
+    `order` is None if the order has ended without a certificate.
 
     Attributes:
-        failure: why an attempt failed; "" if none has. The order may go on nevertheless.
-        retry_at_s: when the leader tries again.
-        data_key: as in `CreateCertificate`, for the key of a new order.
+        failure: why an attempt failed, or "". The order may continue nevertheless.
+        retry_at_s: when the leader will try again.
+        data_key: as in `CreateCertificate`, for the private key of a new order.
     """
 
     name: str
@@ -64,11 +66,11 @@ class ReportOrder(Command, frozen=True):
 
 
 class IssueCertificate(Command, frozen=True):
-    """By the leader: the certificate that it has obtained.
+    """Store a certificate that the leader has obtained.
 
     Attributes:
         data_key: as in `CreateCertificate`.
-        directory: of the ACME server that has issued it.
+        directory: the directory URL of the ACME server that issued the certificate.
     """
 
     name: str
@@ -79,7 +81,7 @@ class IssueCertificate(Command, frozen=True):
 
 
 class RecordAcmeAccount(Command, frozen=True):
-    """By the leader: the account at an ACME server, which replaces the earlier one there."""
+    """Store the account at an ACME server, replacing any earlier account there. Proposed by the leader."""
 
     row: AcmeAccount
     data_key: DataKey

@@ -1,4 +1,4 @@
-"""Commands that correct stored times after a clock was wrong."""
+"""Raft commands that correct stored timestamps after a clock was wrong."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ from consensus.commands.base import Command
 
 
 class RewindSchedules(Command, frozen=True):
-    """Makes the schedules that have been handled beyond `now_s`, in Unix seconds, go on from there."""
+    """Rewind the schedules that have been processed past `now_s` (Unix seconds), so that they continue from there."""
 
     now_s: float
 
 
 class RewindTimes(Command, frozen=True):
-    """Moves the past events that are dated after `after_s` to just after `to_s`, in their order. Unix seconds.
+    """Move past events that are dated after `after_s` to just after `to_s`, keeping their order.
 
-    Deadlines and expiries move with them. With `only_waits`, only the starts of timeouts count as such events.
+    Times are in Unix seconds. Deadlines and expiries move with their events. With `only_waits`, only the start times of
+    timeouts are moved.
     """
 
     after_s: float
@@ -23,9 +24,9 @@ class RewindTimes(Command, frozen=True):
 
 
 class RewindWaits(Command, frozen=True):
-    """Restarts the waits that are dated after `after_s` at `to_s`, and ends impossibly long lockouts. Unix seconds.
+    """Restart at `to_s` the timers that are dated after `after_s`, and end impossibly long lockouts.
 
-    Event times and expiries do not change.
+    Times are in Unix seconds. Event times and expiries do not change.
     """
 
     after_s: float

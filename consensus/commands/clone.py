@@ -1,4 +1,4 @@
-"""Clones of stacks, and restore tests."""
+"""Raft commands for stack clones, and for restore tests, which restore a backup into a temporary clone."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from consensus.model.clone import Clone, RestoreTestResult
 
 
 class CreateClone(Command, frozen=True):
-    """Isolates an unused namespace, in the batch that starts the restore into it."""
+    """Mark an unused namespace as an isolated clone. Sent in the batch that starts the restore into it."""
 
     row: Clone
 
 
 class RequestRestoreTests(Command, frozen=True):
-    """Queues a test of each stack. `point` selects the recovery point; None for the newest."""
+    """Queue a restore test for each stack. `point` selects the recovery point, or is None for the newest."""
 
     stacks: tuple[str, ...]
     point: str | None = None
 
 
 class BeginRestoreTest(Command, frozen=True):
-    """Chooses the namespace of a stack's next test. Refused while one runs."""
+    """Start a stack's next restore test and choose its namespace. Rejected while a test is running."""
 
     stack: str
 
 
 class EndRestoreTest(Command, frozen=True):
-    """Records the result of the stack's test in `namespace`."""
+    """Record the result of the stack's restore test in `namespace`."""
 
     stack: str
     namespace: str
@@ -34,6 +34,6 @@ class EndRestoreTest(Command, frozen=True):
 
 
 class DeleteTestClone(Command, frozen=True):
-    """Deletes all objects of a restore test that has ended; and its isolation, once its containers are gone."""
+    """Delete all objects of a finished restore test, and lift its isolation once its containers are gone."""
 
     namespace: str

@@ -1,4 +1,4 @@
-"""Cloud providers, and the machines that the cluster creates there."""
+"""Raft commands that manage cloud providers and the machines that the cluster creates there."""
 
 from __future__ import annotations
 
@@ -21,14 +21,17 @@ class DeleteCloudProvider(DeleteRow[CloudProvider], frozen=True):
 
 
 class CreateCloudMachine(Command, frozen=True):
-    """The leader then asks the provider for it. `token`: the join token of `machine.joining`."""
+    """Record a new cloud machine, which the leader then requests from the provider.
+
+    `token` is the join token for `machine.joining`.
+    """
 
     machine: CloudMachine
     token: JoinToken | None = None
 
 
 class ReportCloudMachine(Command, frozen=True):
-    """What the leader has learnt of the machine of `operation`. Empty texts change nothing."""
+    """Record what the leader has learned about the machine created by `operation`. Empty strings change nothing."""
 
     name: str
     operation: str
@@ -40,12 +43,12 @@ class ReportCloudMachine(Command, frozen=True):
 
 
 class DeleteCloudMachine(Command, frozen=True):
-    """The leader drains the machine's node and deletes the machine. A failed machine is only forgotten.
+    """Ask the leader to drain a cloud machine's node and delete the machine. A failed machine is only forgotten.
 
     Attributes:
-        force: without the drain.
+        force: whether to skip the drain.
         reason: shown until the machine is gone.
-        failed: whether it stays as a failed machine for a day, so that its pool knows.
+        failed: whether the machine stays listed as failed for a day, so that its pool knows of the failure.
     """
 
     name: str
@@ -55,7 +58,7 @@ class DeleteCloudMachine(Command, frozen=True):
 
 
 class ForgetCloudMachine(Command, frozen=True):
-    """The machine of `operation` does not exist any more."""
+    """Delete the record of the machine created by `operation`, because the machine no longer exists."""
 
     name: str
     operation: str

@@ -1,4 +1,4 @@
-"""The cluster itself: its foundation, secrets and feature level."""
+"""Raft commands for the cluster itself: its creation, its keys and its feature level."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consensus.model.user import User
 
 
 class FoundCluster(Command, frozen=True):
-    """The first entry of every cluster."""
+    """Create the cluster and its admin user. This is the first command in every cluster's log."""
 
     cluster: Cluster
     admin: User
@@ -21,16 +21,17 @@ class RotateJoinSecret(Command, frozen=True):
 
 
 class RaiseFeatureLevel(Command, frozen=True):
-    """All nodes support `level`. From now on, commands that need this level can be proposed."""
+    """Record that all nodes support feature `level`, so that commands that need it can be proposed."""
 
     level: int
 
 
 class RotateMemberKey(Command, frozen=True):
-    """All members have a new key. `successors`: each value that the old one seals → the same sealed with the new one.
+    """Re-encrypt the cluster's keys with a new member key, which all members already have.
 
-    Refused if another rotation came first. `data_key` seals the values of secrets from now on. Values that were sealed
-    meanwhile stay as they are, because members keep old keys.
+    `successors` maps each value encrypted with the old key to the same value encrypted with the new one. `data_key`
+    encrypts secret values from now on. Values that were encrypted in the meantime stay as they are, because members
+    keep old keys. Rejected if another rotation came first.
     """
 
     successors: dict[bytes, bytes]
@@ -38,12 +39,13 @@ class RotateMemberKey(Command, frozen=True):
 
 
 class StepCaRotation(Command, frozen=True, kw_only=True):
-    """Takes the next step of the rotation of the CA.
+    """Advance the rotation of the cluster's CA by one step.
 
     Attributes:
-        certificate_pem, key_sealed: of the CA that signs from now on.
-        in_place_of: the CA's sealed key that the proposer has seen. Refused if the member key was replaced since.
-        ready: the nodes that have taken the previous step. Refused if the cluster has others.
+        certificate_pem, key_sealed: the certificate and encrypted key of the CA that signs from now on.
+        in_place_of: the encrypted CA key that the proposer saw. The command is rejected if the member key has been
+            replaced since.
+        ready: the nodes that have completed the previous step. The command is rejected if the cluster has other nodes.
     """
 
     rotation: CaRotation
@@ -54,9 +56,9 @@ class StepCaRotation(Command, frozen=True, kw_only=True):
 
 
 class RotateTokenKey(Command, frozen=True):
-    """Replaces the key that signs tokens. Tokens of the old key stay valid until `previous_until_s` (Unix time).
+    """Replace the key that signs tokens. Old tokens stay valid until `previous_until_s` (Unix time).
 
-    Refused if `in_place_of` is set and is not the present key.
+    Rejected if `in_place_of` is set and is not the current key.
     """
 
     token_key_sealed: bytes

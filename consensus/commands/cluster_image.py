@@ -1,4 +1,4 @@
-"""Images that the cluster itself holds."""
+"""Raft commands for the images in the cluster's built-in registry."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from consensus.model.namespace import Name
 
 
 class PushImage(Command, frozen=True):
-    """Gives the name `image` in `namespace` to `version`. Its holders have all blobs already.
+    """Tag `version` as `image` in `namespace`. The nodes listed as its holders already have all of its blobs.
 
-    If `image` is a name with a digest, ``web@sha256:…``, the version gets no tag.
+    If `image` has a digest, as in ``web@sha256:…``, the version is stored without a tag.
     """
 
     namespace: Name
@@ -21,14 +21,14 @@ class PushImage(Command, frozen=True):
 
 
 class RemoveImageName(Command, frozen=True):
-    """Removes a name. Its images stay while a revision of an app, or a job, uses them."""
+    """Remove an image name. Its images stay for as long as an app revision or a job uses them."""
 
     namespace: Name
     image: str
 
 
 class Holders(Struct, frozen=True):
-    """The nodes that have the image `digest` of the row `id`."""
+    """The nodes that store the image with `digest` in the row `id`."""
 
     id: str
     digest: str
@@ -36,15 +36,15 @@ class Holders(Struct, frozen=True):
 
 
 class ReportImageHolders(Command, frozen=True):
-    """Notes which nodes hold images, after a copy was made."""
+    """Record which nodes store images, after an image was copied."""
 
     holders: list[Holders]
 
 
 class ForgetImages(Command, frozen=True):
-    """Forgets images that no name means any more, unless something uses them after all.
+    """Delete the records of untagged images, unless something still uses them.
 
-    `digests`: those to forget, by the row's id.
+    `digests` lists the images to delete, by row id.
     """
 
     digests: dict[str, list[str]]

@@ -1,4 +1,4 @@
-"""Config files."""
+"""Raft commands that manage versioned config files."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from consensus.model.ownership import AuthorRights
 
 
 class CreateConfigFile(Command, frozen=True):
-    """Creates a config file with version 1."""
+    """Create a config file at version 1."""
 
     row: ConfigFile
     content: bytes
@@ -16,9 +16,9 @@ class CreateConfigFile(Command, frozen=True):
 
 
 class UpdateConfigFile(Command, frozen=True):
-    """Changes the fields that are set. `content` becomes the next version, unless it is that of the newest.
+    """Change the fields that are set. `content` becomes a new version, unless it equals the newest one.
 
-    `approve`: a stored version that an admin vouches for.
+    `approve` is the number of a stored version that an admin approves.
     """
 
     name: str
@@ -31,6 +31,6 @@ class UpdateConfigFile(Command, frozen=True):
 
 
 class DeleteConfigFile(Command, frozen=True):
-    """Deletes a config file with all versions. Refused while an app or job uses it."""
+    """Delete a config file with all of its versions. Rejected while an app or job uses it."""
 
     name: str

@@ -1,4 +1,4 @@
-"""Transfers of a replica's own files into new volumes. The agents of nodes propose this command."""
+"""The Raft command that completes copying a replica's own files into new volumes. Node agents propose it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from consensus.commands.base import Command
 
 
 class FinishDataTransfer(Command, frozen=True):
-    """Records that a replica's files are in their volumes. With `problem` they are not, and the update fails."""
+    """Record that a replica's files have been copied into their volumes.
+
+    If `problem` is set, the copy failed, and so does the update.
+    """
 
     node_id: str
     task_id: str

@@ -1,4 +1,4 @@
-"""Databases (`consensus.model.database`)."""
+"""Raft commands for managed databases: restores, major upgrades and WAL streaming (`consensus.model.database`)."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from consensus.model.database import DataFacts, ServerImage
 
 
 class RestoreDatabase(Command, frozen=True, kw_only=True):
-    """Makes the copy `engine_name` the database's data, and restarts the app. The present data is kept for an undo.
+    """Make the copy `engine_name` the database's data, and restart the app. The current data is kept for undo.
 
     Attributes:
         cause: as in `Undo`.
-        image: what the app needs for that data, if its present image cannot open it.
+        image: the image that the app needs for that data, if its current image cannot open it.
     """
 
     app: str
@@ -25,7 +25,7 @@ class RestoreDatabase(Command, frozen=True, kw_only=True):
 
 
 class BeginMajorUpgrade(Command, frozen=True):
-    """With `is_trial`, the volume's node only checks whether the upgrade would work."""
+    """Start a major version upgrade. With `is_trial`, the volume's node only checks whether it would work."""
 
     app: str
     to: ServerImage
@@ -33,7 +33,7 @@ class BeginMajorUpgrade(Command, frozen=True):
 
 
 class AbortMajorUpgrade(Command, frozen=True):
-    """Ends an upgrade with the old data and image: at a user's request, or because it has failed with `problem`."""
+    """Abort an upgrade, keeping the old data and image, at a user's request or because it failed with `problem`."""
 
     app: str
     upgrade: str
@@ -50,15 +50,16 @@ class ReportDatabase(Command, frozen=True):
 
 
 class ForgetDatabase(Command, frozen=True):
-    """The app no longer has `database`, and its data no longer has the settings for it."""
+    """Delete an app's database record, once neither its spec nor its data has the managed-database settings."""
 
     app: str
 
 
 class OpenWalStream(Command, frozen=True):
-    """Ends the database's stream, and begins one to the mirror on `node_id`, or none for "".
+    """Replace the database's WAL stream with one to the mirror on `node_id`, or with none if that is "".
 
-    The server may commit without the former mirror only after this. So it is refused once the writer counts as lost.
+    The server may commit without the previous mirror only after this command. It is therefore rejected once the writer
+    counts as lost.
     """
 
     app: str
@@ -72,21 +73,24 @@ class ConfirmWalStream(Command, frozen=True):
 
 
 class UnconfirmWalStream(Command, frozen=True):
-    """The stream goes on, but `writer` can no longer observe the server, so no failover may count on it."""
+    """Mark the WAL stream as unconfirmed, so that no failover relies on it.
+
+    The stream continues, but `writer` can no longer observe the server.
+    """
 
     app: str
     writer: str
 
 
 class ReportArchives(Command, frozen=True):
-    """Sets `Database.late_archives`."""
+    """Record which of a database's WAL archives are lagging (`Database.late_archives`)."""
 
     app: str
     late: dict[str, float]
 
 
 class PassUpgradeCheck(Command, frozen=True):
-    """The check has succeeded. Unless it was a trial, the app stops for the conversion."""
+    """Record that the pre-upgrade check passed. Unless it was a trial, the app then stops for the conversion."""
 
     app: str
     upgrade: str
@@ -95,9 +99,10 @@ class PassUpgradeCheck(Command, frozen=True):
 
 
 class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
-    """The copy `engine_name` has the converted data of the live copy `source`, for the volume at `mount_path`.
+    """Record that the copy `engine_name` holds the converted data of the live copy `source`.
 
-    With `control_digest` (see `FirstStart`), the upgrade of a running app is `starting` until `CompleteMajorUpgrade`.
+    `mount_path` is where the volume is mounted. With `control_digest` (see `FirstStart`), the upgrade of a running app
+    stays in the state `starting` until `CompleteMajorUpgrade`.
     """
 
     app: str
@@ -113,7 +118,10 @@ class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
 
 
 class CompleteMajorUpgrade(Command, frozen=True):
-    """The first start is over, and the upgrade is no longer rolled back. `warning` says why the app does not serve."""
+    """Complete an upgrade after the new server's first start. From now on it is not rolled back.
+
+    `warning` says why the app is not serving, if it is not.
+    """
 
     app: str
     upgrade: str

@@ -1,4 +1,4 @@
-"""Deployments, which change an app from one spec to the next."""
+"""Raft commands for deployments, which roll an app out from one spec to the next."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from consensus.model.strategy import Strategy
 
 
 class CreateDeployment(Command, frozen=True):
-    """Creates a deployment; with `execute`, it begins at once.
+    """Create a deployment. With `execute`, it starts immediately.
 
-    The default strategy is the `update_strategy` of the spec, or else a rolling update.
+    The strategy defaults to the spec's `update_strategy`, or else to a rolling update.
 
     Attributes:
-        reason: why the leader creates it. If it cannot begin, it is stored as failed, so that it is not tried again.
+        reason: why the leader creates the deployment. If such a deployment cannot start, it is stored as failed, so
+            that it is not retried.
     """
 
     app: str
@@ -28,14 +29,14 @@ class ExecuteDeployment(Command, frozen=True):
 
 
 class PromoteDeployment(Command, frozen=True):
-    """Continues with the next step at a user's request, also after a pause. `variant` is the winner of an A/B test."""
+    """Continue with the next step at a user's request, even after a pause. `variant` is the winner of an A/B test."""
 
     deployment_id: str
     variant: str | None = None
 
 
 class DismissDeployment(Command, frozen=True):
-    """Accepts what the app runs after this deployment has failed, which ends the alert about it."""
+    """Accept what the app is running after this deployment failed, which resolves the alert about the failure."""
 
     deployment_id: str
 
@@ -45,11 +46,11 @@ class RollbackDeployment(Command, frozen=True):
 
 
 class AdvanceDeployment(Command, frozen=True):
-    """The leader's next move. Refused if the deployment has changed since `version`, on which the decision was based.
+    """Apply the leader's next step of a deployment. Rejected if the deployment has changed since `version`.
 
     Attributes:
         winner: the revision of the winning variant of an A/B test, or 0.
-        failed_replicas: the replicas that caused the move `FAIL`.
+        failed_replicas: the replicas that caused a `FAIL` step.
     """
 
     deployment_id: str
@@ -61,7 +62,7 @@ class AdvanceDeployment(Command, frozen=True):
 
 
 class EndStandby(Command, frozen=True):
-    """Removes the standby replicas of a blue-green deployment if they still are of `revision`."""
+    """Remove the standby replicas of a blue-green deployment, if they still run `revision`."""
 
     app: str
     revision: int

@@ -1,4 +1,4 @@
-"""Commands about the responses of domains."""
+"""Raft commands that record how domains respond, and set their custom and maintenance pages."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from consensus.model.domain_health import DomainReport
 
 
 class ReportDomains(Command, frozen=True):
-    """Replaces a node's observations of some domains."""
+    """Replace a node's observations of some domains."""
 
     node_id: str
     reports: tuple[DomainReport, ...]
 
 
 class SetDomainPage(Command, frozen=True, omit_defaults=True):
-    """Changes the `DomainPage` of a domain in some of its apps. None leaves a field as it is."""
+    """Change a domain's `DomainPage` in the given apps. A field that is None stays unchanged."""
 
     domain: str
     apps: tuple[str, ...]

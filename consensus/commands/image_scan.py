@@ -1,4 +1,4 @@
-"""Results of image scans."""
+"""The Raft command that stores the results of image vulnerability scans."""
 
 from __future__ import annotations
 
@@ -7,6 +7,9 @@ from consensus.model.image_scan import ImageScan
 
 
 class RecordImageScan(Command, frozen=True):
-    """Stores the result of a scan, unless there is one by a newer database. `later` is filled in when it is applied."""
+    """Store a scan result, unless one from a newer vulnerability database exists.
+
+    The scan's `later` field is filled in when the command is applied.
+    """
 
     scan: ImageScan

@@ -1,4 +1,4 @@
-"""New images of apps with `image_updates`. The leader proposes both commands."""
+"""Raft commands for automatic image updates of apps with `image_updates`. The leader proposes both."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from consensus.model.image_update import NewImage
 
 
 class RecordImageCheck(Command, frozen=True):
-    """Replaces the last result. `apply` decides which of `images` were tried."""
+    """Replace the result of the last check for new images. `apply` determines which `images` were already tried."""
 
     app: str
     images: tuple[NewImage, ...] = ()
@@ -15,6 +15,6 @@ class RecordImageCheck(Command, frozen=True):
 
 
 class DeployNewImages(Command, frozen=True):
-    """Begins the rollout of the app's untried images; refused if none is due."""
+    """Start rolling out the app's new images that have not been tried yet. Rejected if none is due."""
 
     app: str

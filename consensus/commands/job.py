@@ -1,4 +1,4 @@
-"""Jobs and their runs: requests by users and decisions by the leader."""
+"""Raft commands for jobs and their runs: user requests and leader decisions."""
 
 from __future__ import annotations
 
@@ -12,34 +12,35 @@ class CreateJob(Command, frozen=True):
 
 
 class UpdateJob(Command, frozen=True):
-    """Replaces the whole spec. Running runs are not affected."""
+    """Replace a job's whole spec. Runs in progress are not affected."""
 
     spec: JobSpec
 
 
 class SuspendJob(Command, frozen=True):
-    """Suspends or resumes a job's schedule. Running runs continue, and missed due times are not made up for."""
+    """Suspend or resume a job's schedule. Runs in progress continue, and missed runs are not made up."""
 
     name: str
     suspended: bool
 
 
 class TriggerJob(Command, frozen=True):
-    """Begins a run now, at a user's request."""
+    """Start a run now, at a user's request."""
 
     name: str
 
 
 class DeleteJob(Command, frozen=True):
-    """Deletes the job, its runs and their logs."""
+    """Delete the job, its runs and their logs."""
 
     name: str
 
 
 class ScheduleRun(Command, frozen=True):
-    """The leader's decision to begin a run that is due. A second command for the same due time has no effect.
+    """Start a scheduled run. Proposed by the leader; a second command for the same time has no effect.
 
-    Earlier due times that have not been handled are dropped. `skip`, if not empty, is the reason why no run begins.
+    Earlier scheduled times that were never processed are dropped. `skip`, if not empty, is the reason why the run is
+    skipped.
     """
 
     job: str
@@ -48,20 +49,20 @@ class ScheduleRun(Command, frozen=True):
 
 
 class ReleaseJob(Command, frozen=True):
-    """Records that the dependencies of a job are up for its current version. It has no effect if they are not."""
+    """Record that a job's dependencies are up for its current version. Has no effect if they are not."""
 
     job: str
 
 
 class AttemptRun(Command, frozen=True):
-    """Creates tasks for those slots of a run that have neither an active task nor a successful one."""
+    """Create tasks for the given slots of a run, except those that have an active or successful task."""
 
     run_id: str
     slots: list[int]
 
 
 class EndRun(Command, frozen=True):
-    """Ends a run. Its active tasks are stopped, and their logs are kept."""
+    """End a run. Its active tasks are stopped, and their logs are kept."""
 
     run_id: str
     status: JobRunStatus
@@ -69,6 +70,6 @@ class EndRun(Command, frozen=True):
 
 
 class ForgetRuns(Command, frozen=True):
-    """Deletes finished runs and their logs. Runs that have not finished are skipped."""
+    """Delete finished runs and their logs. Unfinished runs are skipped."""
 
     run_ids: list[str]

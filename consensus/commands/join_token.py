@@ -1,4 +1,4 @@
-"""Join tokens that expire, or that only some nodes may use."""
+"""Raft commands for join tokens that expire, or that only some nodes may use."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class DeleteJoinToken(DeleteRow[JoinToken], frozen=True):
 
 
 class UseJoinToken(Command, frozen=True):
-    """A node joins with the token. Refused if it has expired, or was used as often as it may be."""
+    """Record that a node joins with the token. Rejected if the token has expired or reached its use limit."""
 
     token_id: str
     node_id: str

@@ -1,4 +1,4 @@
-"""OpenID Connect providers, and the logins of their users."""
+"""Raft commands that manage OpenID Connect providers, and record their users' logins."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ class DeleteLoginProvider(DeleteRow[LoginProvider], frozen=True):
 
 
 class RecordProviderLogin(Command, frozen=True, kw_only=True):
-    """A provider has vouched for a person. Creates the user, sets their groups and tenants, or suspends them.
+    """Record a login through a provider: create the user, set their groups and tenants, or suspend them.
 
     Attributes:
-        name: the person's name at the provider, of which a new user's name is made.
-        credentials_version: of a new user.
-        flow_id: refused a second time until `flow_expires_at_s`.
+        name: the person's name at the provider, from which a new user's name is derived.
+        credentials_version: the credentials version for a new user.
+        flow_id: identifies the login flow. Reusing it is rejected until `flow_expires_at_s`.
     """
 
     issuer: str

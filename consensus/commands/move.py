@@ -1,4 +1,4 @@
-"""Moves of running replicas."""
+"""Raft commands that move running replicas to other nodes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from consensus.commands.base import Command
 
 
 class MoveTask(Command, frozen=True):
-    """Starts a replacement of this replica on `node_id`. Once the replacement can serve, the replica is removed."""
+    """Start a replacement for a replica on `node_id`. The old replica is removed once the new one can serve."""
 
     task_id: str
     node_id: str
@@ -14,6 +14,6 @@ class MoveTask(Command, frozen=True):
 
 
 class CancelMove(Command, frozen=True):
-    """Gives up a move whose replacement cannot serve. The replacement is removed and the replica stays."""
+    """Cancel a move whose replacement cannot serve. The replacement is removed, and the old replica stays."""
 
     task_id: str

@@ -1,4 +1,4 @@
-"""Network policies."""
+"""Raft commands that create, update and delete network policies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes: membership, status, labels, maintenance and reports."""
+"""Raft commands for nodes: membership, status, labels, maintenance and reports."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from consensus.model.node import HostPort, NodeCondition, NodeFacts, NodeStatus,
 
 
 class AddNode(Command, frozen=True):
-    """Adds a node that has joined with a valid token. Refused while a live node has the same id."""
+    """Add a node that has joined with a valid token. Rejected while a live node has the same id."""
 
     node_id: str
     facts: NodeFacts
 
 
 class StartNode(Command, frozen=True):
-    """The report of a node's daemon at its start, which makes the node ready.
+    """Record that a node's daemon has started, which makes the node ready.
 
     Attributes:
         boot_id: identifies this run of the daemon.
-        not_serving: the ids of the tasks that no longer serve, as after a power cut. A lost node can report only after
-            this command, and its replicas must get no requests in between.
+        not_serving: the ids of the node's tasks that are no longer serving, as after a power cut. A lost node can
+            report task statuses only after this command, and these replicas must get no requests in between.
     """
 
     node_id: str
@@ -31,7 +31,7 @@ class StartNode(Command, frozen=True):
 
 
 class SetNodeStatus(Command, frozen=True):
-    """The leader's decision about a node's status. Refused if the status is no longer `expected`."""
+    """Set a node's status. Proposed by the leader, and rejected if the status is no longer `expected`."""
 
     node_id: str
     expected: NodeStatus
@@ -47,7 +47,7 @@ class SetMaintenance(Command, frozen=True):
 
 
 class LabelNode(Command, frozen=True):
-    """Replaces the labels and taints that were set through the API."""
+    """Replace the node's labels and taints that were set through the API."""
 
     node_id: str
     labels: dict[str, str]
@@ -55,7 +55,7 @@ class LabelNode(Command, frozen=True):
 
 
 class ChangeNodeLabels(Command, frozen=True):
-    """Changes single labels and taints.
+    """Add, change or remove individual labels and taints of a node.
 
     Attributes:
         labels: the new values; None removes the label.
@@ -70,9 +70,9 @@ class ChangeNodeLabels(Command, frozen=True):
 
 
 class RemoveNode(Command, frozen=True):
-    """Removes a node from the cluster. Refused while the node has unfinished tasks, except with `force`.
+    """Remove a node from the cluster. Rejected while the node has unfinished tasks, unless `force` is set.
 
-    With `unless_last`, it is also refused if no other node would be left for the apps.
+    With `unless_last`, it is also rejected if no other node would be left to run the apps.
     """
 
     node_id: str
@@ -81,7 +81,7 @@ class RemoveNode(Command, frozen=True):
 
 
 class ReportPorts(Command, frozen=True):
-    """The host ports that the node's daemon cannot open because other programs use them."""
+    """Record the host ports that a node's daemon cannot open because other programs use them."""
 
     node_id: str
     boot_id: str
@@ -89,7 +89,7 @@ class ReportPorts(Command, frozen=True):
 
 
 class ReportPaths(Command, frozen=True):
-    """The paths that containers mount, and whether they exist on the node."""
+    """Record which of the host paths that containers mount exist on a node."""
 
     node_id: str
     boot_id: str
@@ -97,7 +97,7 @@ class ReportPaths(Command, frozen=True):
 
 
 class ReportDevices(Command, frozen=True):
-    """All devices of a node, as in `Node.devices`."""
+    """Record all of a node's devices, in the format of `Node.devices`."""
 
     node_id: str
     boot_id: str
@@ -105,7 +105,7 @@ class ReportDevices(Command, frozen=True):
 
 
 class ReportFacts(Command, frozen=True):
-    """The node's facts, reported when they change while its daemon runs, such as after an upgrade of its engine."""
+    """Record a change in a node's facts (engine, capacity, addresses) while its daemon is running."""
 
     node_id: str
     boot_id: str
@@ -113,7 +113,7 @@ class ReportFacts(Command, frozen=True):
 
 
 class ReportConditions(Command, frozen=True):
-    """All present problems of a node. `since_s` of each condition is set when the command is applied."""
+    """Replace a node's conditions (its current problems). Their `since_s` is set when the command is applied."""
 
     node_id: str
     boot_id: str
@@ -121,13 +121,13 @@ class ReportConditions(Command, frozen=True):
 
 
 class MarkUnreachable(Command, frozen=True):
-    """Sets the condition UNREACHABLE of a node, or with an empty `message` clears it."""
+    """Set a node's `UNREACHABLE` condition, or clear it if `message` is empty."""
 
     node_id: str
     message: str
 
 
 class EvacuateNode(Command, frozen=True):
-    """Moves tasks that can run elsewhere off a node that cannot start containers, until it can again."""
+    """Move all movable tasks off a node that cannot start containers, until it can again."""
 
     node_id: str

@@ -1,4 +1,4 @@
-"""Node pools."""
+"""Raft commands that manage node pools, which are groups of automatically created cloud machines."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ class CreateNodePool(CreateRow[NodePool], frozen=True):
 
 
 class UpdateNodePool(UpdateRow[NodePool], frozen=True):
-    """Also forgets the pool's failed machines, so that it tries again at once."""
+    """Replace a node pool, and forget its failed machines so that it retries immediately."""
 
 
 class DeleteNodePool(DeleteRow[NodePool], frozen=True):
-    """Also drains and deletes the pool's machines."""
+    """Delete a node pool, and drain and delete its machines."""
 
 
 class ReportNodePool(Command, frozen=True):

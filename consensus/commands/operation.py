@@ -1,4 +1,7 @@
-"""Operations that have no other row (`consensus.model.operation`), and those that wait for their turn."""
+"""Raft commands for the operation lock, which makes conflicting long-running operations wait for each other.
+
+They cover operations that have no other row (`consensus.model.operation`), and queued operations.
+"""
 
 from __future__ import annotations
 
@@ -7,18 +10,21 @@ from consensus.model.operation import Operation
 
 
 class BeginOperation(Command, frozen=True):
-    """Records an operation, as waiting if the table of conflicts says so. A repetition changes nothing."""
+    """Record an operation, as waiting if it conflicts with another. Repeating the command changes nothing."""
 
     row: Operation
 
 
 class EndOperation(Command, frozen=True):
-    """Deletes the row of an operation, if it exists."""
+    """Delete the record of an operation, if it exists."""
 
     id: str
 
 
 class ResumeOperations(Command, frozen=True):
-    """Starts the stack's operations and major upgrades whose turn has come, and deletes the rows of dead daemons."""
+    """Start the stack's queued operations and major upgrades that are no longer blocked.
+
+    Also deletes the operations of daemons that have died.
+    """
 
     stack: str

@@ -1,4 +1,4 @@
-"""The overlay network."""
+"""Raft commands that configure the overlay network, and report its state."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from consensus.model.network import Encryption, OverlayReport
 
 
 class ExtendOverlay(Command, frozen=True):
-    """Adds an IPv4 or IPv6 range for the subnets of nodes."""
+    """Add an IPv4 or IPv6 range from which nodes get their subnets."""
 
     range: str
     ipv6: bool = False
 
 
 class EncryptOverlay(Command, frozen=True):
-    """Changes the encryption of packets between nodes."""
+    """Change the encryption of overlay traffic between nodes."""
 
     encryption: Encryption
 
 
 class ReportOverlay(Command, frozen=True):
-    """The state of the overlay on one node, as its daemon reports."""
+    """Record the state of the overlay on one node, as reported by its daemon."""
 
     node_id: str
     boot_id: str

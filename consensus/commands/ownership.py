@@ -1,4 +1,4 @@
-"""Commands about the owners of objects."""
+"""The Raft command that sets the owner of an object."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from consensus.model.ownership import AuthorRights, Ownership
 
 
 class SetOwnership(Command, frozen=True):
-    """Gives an object its owner and its power over nodes.
+    """Set an object's owner, and how much access to nodes the object has.
 
-    `author_rights`: for a pipeline whose settings the owner now answers for; None leaves them.
+    `author_rights` is for a pipeline whose settings the owner now takes responsibility for. None leaves them unchanged.
     """
 
     row: Ownership

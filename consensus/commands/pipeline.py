@@ -1,4 +1,4 @@
-"""Pipelines and their runs: requests by users, decisions by the leader and reports by nodes."""
+"""Raft commands for build-and-deploy pipelines and their runs: user requests, leader decisions, node reports."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ from consensus.model.ssh import PinnedHostKey
 
 
 class CreatePipeline(CreateRow[Pipeline], frozen=True):
-    """Adds a pipeline."""
+    """Create a pipeline."""
 
 
 class UpdatePipeline(Command, frozen=True, omit_defaults=True):
-    """Replaces the whole spec. Steps that run already are not affected.
+    """Replace a pipeline's whole spec. Steps that are already running are not affected.
 
-    `only_variables`: whether it only shows a change of the stack's variables, which does not count as an edit.
+    `only_variables` says that the update merely reflects a change of the stack's variables, and so does not count as an
+    edit.
     """
 
     name: str
@@ -28,57 +29,58 @@ class UpdatePipeline(Command, frozen=True, omit_defaults=True):
 
 
 class DeletePipeline(Command, frozen=True):
-    """Deletes a pipeline with its runs. The app that it deployed stays."""
+    """Delete a pipeline and its runs. The app that it deployed stays."""
 
     name: str
 
 
 class TriggerPipeline(Command, frozen=True):
-    """Begins a run, at a user's request: of `tag`, or else of the newest commit."""
+    """Start a run for `tag`, or else for the newest commit, at a user's request."""
 
     name: str
     tag: str = ""
 
 
 class SchedulePipeline(Command, frozen=True):
-    """Begins the run that the schedule wants at `scheduled_at_s`, in Unix seconds. Sent by the leader."""
+    """Start the run that is scheduled for `scheduled_at_s` (Unix seconds). Proposed by the leader."""
 
     name: str
     scheduled_at_s: float
 
 
 class RerunPipeline(Command, frozen=True):
-    """Begins a run with the commit of another one, at a user's request."""
+    """Start a run with the same commit as an earlier run, at a user's request."""
 
     run_id: str
 
 
 class RollBackPipeline(Command, frozen=True):
-    """Begins a run with an earlier commit, at a user's request. The next push is deployed as usual."""
+    """Start a run with an earlier commit, at a user's request. The next push is deployed as usual."""
 
     name: str
     commit: Commit
 
 
 class PinHostKey(Command, frozen=True):
-    """Stores the key that a pipeline's SSH server showed at the first connection."""
+    """Store the host key that a pipeline's SSH server presented on the first connection."""
 
     name: str
     pinned: PinnedHostKey
 
 
 class SetPipelineHook(Command, frozen=True):
-    """Gives a pipeline a webhook, in place of an earlier one."""
+    """Set a pipeline's webhook, replacing any earlier one."""
 
     name: str
     hook: str
 
 
 class PushToPipeline(Command, frozen=True, omit_defaults=True):
-    """Begins a run for a new commit. A second command with the same `delivery` has no effect.
+    """Start a run for a new commit. A second command with the same `delivery` has no effect.
 
     Attributes:
-        before: the commit that a webhook says the branch had; "" if it does not say. None if `commit` needs no check.
+        before: the branch's previous commit according to the webhook, or "" if the webhook does not say. None if
+            `commit` needs no check.
     """
 
     name: str
@@ -88,23 +90,23 @@ class PushToPipeline(Command, frozen=True, omit_defaults=True):
 
 
 class ReportPoll(Command, frozen=True, omit_defaults=True):
-    """A node has read the pipeline's repository; or with `error`, has failed to several times in a row."""
+    """Record that a node has polled the pipeline's repository or, with `error`, has failed to do so repeatedly."""
 
     name: str
     error: str = ""
 
 
 class ReportIgnoredFile(Command, frozen=True):
-    """A run of a stack has found a file for another build method, or None if there is no longer one."""
+    """Record that a stack's run found and ignored a file for another build method. None clears the record."""
 
     name: str
     file: IgnoredFile | None
 
 
 class WatchStackFiles(Command, frozen=True):
-    """A deploy has read `paths` of the repository outside of the stack's folder, so pushes that change them count.
+    """Record the `paths` outside the stack's folder that a deploy read, so that pushes to them trigger a run.
 
-    After a deploy that has failed, `is_whole` is false, and the earlier paths stay.
+    After a failed deploy, `is_whole` is false, and the earlier paths are kept as well.
     """
 
     name: str
@@ -113,21 +115,21 @@ class WatchStackFiles(Command, frozen=True):
 
 
 class CancelPipelineRun(Command, frozen=True, omit_defaults=True):
-    """Ends a run, at a user's request or for a newer run. A deployment that has begun goes on."""
+    """Cancel a run, at a user's request or in favour of a newer run. A deployment in progress continues."""
 
     run_id: str
     message: str = ""
 
 
 class AssignPipelineRun(Command, frozen=True):
-    """The leader's decision that a node executes a run, from its beginning."""
+    """Assign a run to a node, which executes it from the beginning. Proposed by the leader."""
 
     run_id: str
     node_id: str
 
 
 class AdvancePipelineRun(Command, frozen=True):
-    """A run has reached `step`, as its node reports. `commit` and `tests` are set when they become known."""
+    """Record that a run has reached `step`. `commit` and `tests` are set once they are known."""
 
     run_id: str
     attempt: int
@@ -137,7 +139,7 @@ class AdvancePipelineRun(Command, frozen=True):
 
 
 class DeployPipelineRun(Command, frozen=True):
-    """Deploys the image of a run."""
+    """Deploy the image that a run has built."""
 
     run_id: str
     attempt: int
@@ -145,7 +147,7 @@ class DeployPipelineRun(Command, frozen=True):
 
 
 class EndPipelineRun(Command, frozen=True):
-    """Ends a run: a success without a `reason`, and a failure with one. Sent by its node, or by the leader."""
+    """End a run: successfully if there is no `reason`, and otherwise as failed. Proposed by its node or the leader."""
 
     run_id: str
     attempt: int
@@ -153,7 +155,7 @@ class EndPipelineRun(Command, frozen=True):
 
 
 class EndPipelineNotice(Command, frozen=True):
-    """A server has heard that a run is in the state `status`, or its node has given up."""
+    """Record that a server was notified of a run's `status`, or that the node has given up notifying it."""
 
     id: str
     status: PipelineRunStatus

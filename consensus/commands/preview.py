@@ -1,4 +1,4 @@
-"""Previews of pull requests: events of git servers, requests by users and decisions by the leader."""
+"""Raft commands for pull request previews: Git server events, user requests and leader decisions."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from consensus.model.preview import PullRequest
 
 
 class RecordPullRequest(Command, frozen=True):
-    """Starts, updates or ends the preview of a request to `stack`. A late or repeated event has no effect."""
+    """Start, update or end the preview of a pull request for `stack`. A late or repeated event has no effect."""
 
     stack: str
     request: PullRequest
 
 
 class EndPreview(Command, frozen=True):
-    """Ends a preview, at a user's request. The request's next commit starts it again."""
+    """End a preview at a user's request. The pull request's next commit starts it again."""
 
     id: str
 
 
 class AdvancePreview(Command, frozen=True):
-    """Takes the step that is due for a preview, if there is one (`consensus.queries.previews`). Sent by the leader."""
+    """Perform a preview's next due step, if any (see `consensus.queries.previews`). Proposed by the leader."""
 
     id: str

@@ -1,4 +1,4 @@
-"""Priority classes."""
+"""Raft commands that create and delete scheduling priority classes."""
 
 from __future__ import annotations
 

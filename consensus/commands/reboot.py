@@ -1,4 +1,4 @@
-"""Reboots of machines."""
+"""Raft commands for rolling reboots of the cluster's machines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consensus.model.reboot import Stage
 
 
 class RebootPosition(Struct, frozen=True):
-    """Where the leader has seen a run. Its command is refused if the run has gone on since."""
+    """The progress of a rolling reboot as the leader saw it. A command is rejected if the reboot has advanced since."""
 
     run_id: str
     node_id: str
@@ -19,7 +19,7 @@ class RebootPosition(Struct, frozen=True):
 
 
 class BeginReboot(Command, frozen=True):
-    """A user's order. It replaces the last run, and is refused while one is under way."""
+    """Start a rolling reboot at a user's request. Replaces the last one's record; rejected while one is in progress."""
 
     node_ids: tuple[str, ...]
     accept_gap: bool
@@ -27,14 +27,18 @@ class BeginReboot(Command, frozen=True):
 
 
 class CancelReboot(Command, frozen=True):
-    """A user's order. It waits for a machine that may be rebooting, unless it is repeated.
+    """Cancel a rolling reboot at a user's request.
 
-    After a failure, it resolves the alert.
+    The cancellation waits for a machine that may be rebooting, unless the command is repeated. After a failed reboot,
+    it resolves the alert.
     """
 
 
 class AdvanceReboot(Command, frozen=True):
-    """Begins the next stage. The fields of `RebootStep` are `addresses` for `draining`, and `boot` for `rebooting`."""
+    """Start the next stage of a rolling reboot.
+
+    `addresses` is stored in the `RebootStep` for the `draining` stage, and `boot` for the `rebooting` stage.
+    """
 
     position: RebootPosition
     boot: str = ""
@@ -42,14 +46,14 @@ class AdvanceReboot(Command, frozen=True):
 
 
 class DelayReboot(Command, frozen=True):
-    """Says what the stage waits for."""
+    """Record what the current stage of a rolling reboot is waiting for."""
 
     position: RebootPosition
     message: str
 
 
 class EndReboot(Command, frozen=True):
-    """Ends a run early. With `restores`, a node that the run has drained gets its earlier availability."""
+    """End a rolling reboot early. With `restores`, a node that it has drained gets its previous availability back."""
 
     position: RebootPosition
     status: Literal["failed", "cancelled"]

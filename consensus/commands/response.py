@@ -1,4 +1,4 @@
-"""The stored responses of requests with an Idempotency-Key."""
+"""Raft commands that store the responses to API requests with an Idempotency-Key."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from consensus.model.origin import StoredResponse
 
 
 class ClaimRequest(Command, frozen=True):
-    """Takes a key: with a claim, or with the response of a request that needed no command.
+    """Reserve an idempotency key, either with a claim or with the response of a request that needed no command.
 
-    Refused if the key has a row other than `abandoned`. A response is also refused if the key has had a command.
+    Rejected if the key already has a row other than `abandoned`. A response is also rejected if a command was committed
+    with the key.
     """
 
     row: StoredResponse
@@ -17,7 +18,7 @@ class ClaimRequest(Command, frozen=True):
 
 
 class StoreResponses(Command, frozen=True):
-    """Stores responses, of which the first for a key wins, and deletes the `released` claims of failed requests."""
+    """Store responses, and delete the `released` claims of failed requests. The first response for a key wins."""
 
     responses: tuple[StoredResponse, ...] = ()
     released: tuple[StoredResponse, ...] = ()

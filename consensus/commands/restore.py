@@ -1,4 +1,8 @@
-"""The restores of stacks (`consensus.model.restore`). Commands with a `version` are refused if the row has another."""
+"""Raft commands for restoring a stack from a backup (`consensus.model.restore`).
+
+A restore first fetches the data, and then swaps it in with one batch. A command with a `version` is rejected if the
+restore's row has a different version.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +13,13 @@ from consensus.model.stack_deploy import DeployFailure
 
 
 class BeginRestore(Command, frozen=True):
-    """Records a restore. Refused if `row.number` is neither 0 nor the stack's next number."""
+    """Record a new restore. Rejected if `row.number` is neither 0 nor the stack's next number."""
 
     row: Restore
 
 
 class PlaceRestore(Command, frozen=True):
-    """Gives the volumes of a restore their nodes."""
+    """Assign the volumes of a restore to nodes."""
 
     id: str
     version: int
@@ -23,9 +27,9 @@ class PlaceRestore(Command, frozen=True):
 
 
 class AdvanceRestore(Command, frozen=True):
-    """Moves a restore to another stage, or ends it.
+    """Move a restore to another stage, or end it.
 
-    Repeating `fetching` records `message` as its obstacle. Repeating `starting` opens the domains early.
+    Repeating the stage `fetching` records `message` as its blocker. Repeating `starting` opens the domains early.
     """
 
     id: str
@@ -36,14 +40,14 @@ class AdvanceRestore(Command, frozen=True):
 
 
 class BeginSwap(Command, frozen=True):
-    """The first command of the swap's batch. Until `FinishSwap`, apps change without a rollout."""
+    """Begin the batch that swaps in the restored data. Until `FinishSwap`, apps change without a rollout."""
 
     id: str
     version: int
 
 
 class FinishSwap(Command, frozen=True):
-    """The last command of the swap's batch: gives all volumes their new data. `previous` is kept for an undo."""
+    """End the swap batch, and give all volumes their restored data. `previous` is kept for undo."""
 
     id: str
     previous: SealedContents | None = None
@@ -51,14 +55,14 @@ class FinishSwap(Command, frozen=True):
 
 
 class ReleaseRestore(Command, frozen=True):
-    """Drops what a restore that has ended keeps for an undo. With `starts`, a stack that lacks data may run again."""
+    """Discard what a finished restore keeps for undo. With `starts`, a stack that lacks data may run again."""
 
     id: str
     starts: bool = False
 
 
 class BeginFetch(Command, frozen=True):
-    """A node is about to fill the copy `engine_name`. It replaces the unfinished copy of an earlier attempt."""
+    """Record that a node is about to fill the copy `engine_name`, replacing an earlier attempt's unfinished copy."""
 
     id: str
     volume: str
@@ -67,7 +71,7 @@ class BeginFetch(Command, frozen=True):
 
 
 class ReportFetch(Command, frozen=True):
-    """The progress or the result of a node's work on the copy `engine_name`. A `problem` fails the restore."""
+    """Record the progress or result of a node's work on the copy `engine_name`. A `problem` fails the restore."""
 
     id: str
     volume: str
@@ -82,7 +86,7 @@ class ReportFetch(Command, frozen=True):
 
 
 class ReportHostPath(Command, frozen=True):
-    """A node has fetched the new contents of a host path, or applied them. A `problem` fails the restore."""
+    """Record that a node has fetched or applied a host path's restored contents. A `problem` fails the restore."""
 
     id: str
     token: str

@@ -1,4 +1,4 @@
-"""The second factors of users."""
+"""Raft commands for users' two-factor authentication (2FA)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from consensus.model.second_factor import Proof
 
 
 class BeginSecondFactor(Command, frozen=True):
-    """Stores a secret that waits for its first code, in place of an earlier one that still waits."""
+    """Store a 2FA secret that awaits confirmation by its first code, replacing any unconfirmed one."""
 
     user_id: str
     factor_id: str
@@ -15,7 +15,7 @@ class BeginSecondFactor(Command, frozen=True):
 
 
 class ConfirmSecondFactor(Command, frozen=True):
-    """Turns the second factor on, and ends all tokens of the user but `token_id`."""
+    """Enable 2FA, and revoke all of the user's tokens except `token_id`."""
 
     user_id: str
     proof: Proof
@@ -24,14 +24,17 @@ class ConfirmSecondFactor(Command, frozen=True):
 
 
 class UseCode(Command, frozen=True):
-    """Uses up the code of a login."""
+    """Mark the code of a login as used, so that it cannot be reused."""
 
     user_id: str
     proof: Proof
 
 
 class CountWrongCode(Command, frozen=True):
-    """Counts a guess. While the user must wait, it is refused as a right code is, so the answers do not differ."""
+    """Count a wrong 2FA code.
+
+    While the user is locked out, this is rejected just like a correct code, so that the responses reveal nothing.
+    """
 
     user_id: str
 
@@ -43,7 +46,7 @@ class ReplaceRecoveryCodes(Command, frozen=True):
 
 
 class RemoveSecondFactor(Command, frozen=True):
-    """Turns the second factor off, and ends the user's tokens. An admin's reset has no `proof`."""
+    """Disable 2FA, and revoke the user's tokens. A reset by an admin has no `proof`."""
 
     user_id: str
     proof: Proof | None = None

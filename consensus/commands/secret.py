@@ -1,4 +1,4 @@
-"""Secrets."""
+"""Raft commands that manage versioned secrets."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from consensus.model.secret import SealedValue, Secret
 
 
 class CreateSecret(Command, frozen=True):
-    """Creates a secret with version 1."""
+    """Create a secret at version 1."""
 
     row: Secret
     value: SealedValue
@@ -16,8 +16,11 @@ class CreateSecret(Command, frozen=True):
 
 
 class UpdateSecret(Command, frozen=True):
-    """Changes the fields that are set. `value` becomes version `version`, and is refused if that is not the next one:
-    it is sealed for this number. `approve`: a stored version that an admin vouches for."""
+    """Change the fields of a secret that are set.
+
+    `value` becomes version `version`. The command is rejected if that is not the next version, because the value is
+    encrypted for that number. `approve` is the number of a stored version that an admin approves.
+    """
 
     name: str
     by: str
@@ -32,6 +35,6 @@ class UpdateSecret(Command, frozen=True):
 
 
 class DeleteSecret(Command, frozen=True):
-    """Deletes a secret with all versions. Refused while an app or job uses it."""
+    """Delete a secret with all of its versions. Rejected while an app or job uses it."""
 
     name: str

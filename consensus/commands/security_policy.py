@@ -1,4 +1,4 @@
-"""Security policies."""
+"""Raft commands that create, update and delete security policies."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ class CreateSecurityPolicy(CreateRow[SecurityPolicy], frozen=True):
 
 
 class UpdateSecurityPolicy(UpdateRow[SecurityPolicy], frozen=True):
-    """Also replaces the built-in policy `default`."""
+    """Replace a security policy. This can also override the built-in policy `default`."""
 
 
 class DeleteSecurityPolicy(DeleteRow[SecurityPolicy], frozen=True):
-    """With `default`, the built-in policy is in force again."""
+    """Delete a security policy. Deleting `default` restores the built-in policy."""

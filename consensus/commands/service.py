@@ -1,4 +1,4 @@
-"""Services."""
+"""Raft commands that create, update and delete network services."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from consensus.model.service import ServiceChange
 
 
 class CreateService(ServiceChange, Command, frozen=True, kw_only=True):
-    """Creates a service that exists independently of apps."""
+    """Create a service that exists independently of apps."""
 
     name: str
     namespace: str = DEFAULT
 
 
 class UpdateService(ServiceChange, Command, frozen=True, kw_only=True, forbid_unknown_fields=False):
-    """Changes the settings that are not None."""
+    """Change the service's settings that are not None."""
 
     name: str
 
 
 class DeleteService(Command, frozen=True):
-    """Refused while an app uses the service."""
+    """Delete a service. Rejected while an app uses it."""
 
     name: str

@@ -1,4 +1,4 @@
-"""Settings of the whole cluster."""
+"""Raft commands that change cluster-wide settings."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ class SetSetting(Command, frozen=True):
 
 
 class UnsetSetting(Command, frozen=True):
-    """Resets the setting to its default."""
+    """Reset a setting to its default."""
 
     key: str
 
 
 class ChangeSettings(Command, frozen=True):
-    """Sets several settings together, or none if one is invalid. Null resets a setting to its default."""
+    """Set several settings atomically, or none if any is invalid. None resets a setting to its default."""
 
     values: Mapping[str, Value | None]

@@ -1,4 +1,4 @@
-"""The deploys of stacks, and their rollback targets."""
+"""Raft commands for stack deploys and their rollback targets."""
 
 from __future__ import annotations
 
@@ -9,26 +9,29 @@ from consensus.model.stack_rendering import Rendering
 
 
 class SetStackCheckpoint(Command, frozen=True):
-    """Replaces the checkpoint of a stack, in the batch of its deploy; None deletes it."""
+    """Replace a stack's checkpoint (its rollback target), in the batch of its deploy. None deletes it."""
 
     stack: str
     checkpoint: StackCheckpoint | None
 
 
 class SetStackRendering(Command, frozen=True):
-    """Records what the operations before it in the batch were rendered from. None returns to a deploy without one."""
+    """Record the source from which the preceding operations in the batch were rendered.
+
+    None is for a return to a deploy that has no such record.
+    """
 
     stack: str
     rendering: Rendering | None
 
 
 class BeginStackDeploy(Command, frozen=True, kw_only=True):
-    """Records a deploy, at the end of the batch that has its first changes. It supersedes an open deploy.
+    """Record a deploy, at the end of the batch with its first changes. It supersedes any unfinished deploy.
 
     Attributes:
-        pending: the objects that the batch has not brought to their wanted state; None for those to delete. Its
-            `completed` one-shots do not run.
-        previous_version: the version of the stack's newest deploy when this one was planned. The command is refused if
+        pending: the objects that the batch has not brought to their desired state, with None for those to delete. The
+            one-shot services in its `completed` do not run.
+        previous_version: the version of the stack's newest deploy when this one was planned. The command is rejected if
             that has changed, or if `row` does not have the next number.
     """
 
@@ -38,14 +41,14 @@ class BeginStackDeploy(Command, frozen=True, kw_only=True):
 
 
 class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
-    """Moves an open deploy on, alone or at the end of the batch of a step. Refused unless the deploy has `version`.
+    """Advance an unfinished deploy, alone or at the end of a step's batch. Rejected unless it has `version`.
 
     Attributes:
-        applied: what the batch has done.
+        applied: the changes that the batch has made.
         aborts: the rollouts to roll back.
-        failures, warnings: added to those of the deploy.
+        failures, warnings: appended to those of the deploy.
         message: replaces the deploy's message, unless it is empty.
-        completed: the one-shots that the batch has restored, and that do not run again.
+        completed: the one-shot services that the batch has restored, and that do not run again.
     """
 
     stack: str
@@ -61,12 +64,12 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
 
 
 class RequestDeployPoint(Command, frozen=True):
-    """Makes the snapshots of a deploy's recovery point due, because the task is about to start. It may be repeated."""
+    """Request the volume snapshots for a deploy's recovery point, because the task is about to start. Idempotent."""
 
     task_id: str
 
 
 class CloseDeployPoint(Command, frozen=True):
-    """Lets the deploy with this id continue without the snapshots that are still due."""
+    """Let the deploy with this id continue without the snapshots that are still outstanding."""
 
     deploy: str

@@ -1,4 +1,4 @@
-"""Tasks: decisions by the leader, and reports by the agents of nodes."""
+"""Raft commands for tasks: the leader's scheduling decisions, and status reports from node agents."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ class PlaceTasks(Command, frozen=True):
 
 
 class CreateTasks(Command, frozen=True):
-    """Creates replicas of the app's current generation for slots that are free or have an outdated replica.
+    """Create replicas of the app's current generation for slots that are free or have an outdated replica.
 
-    From feature level 5 on, a replica on a lost node leaves its slot free.
-    `revision` 0 means the app's present revision.
+    From feature level 5, a slot whose replica is on a lost node counts as free. A `revision` of 0 means the app's
+    current revision.
     """
 
     app: str
@@ -41,9 +41,9 @@ class CreateTasks(Command, frozen=True):
 
 
 class RemoveTasks(Command, frozen=True):
-    """Marks replicas as no longer wanted. Their nodes stop and remove them.
+    """Mark replicas for removal. Their nodes then stop and remove them.
 
-    `preempted_by` is the app of higher priority that needs their place, or "".
+    `preempted_by` is the higher-priority app that needs their capacity, or "".
     """
 
     task_ids: list[str]
@@ -51,7 +51,7 @@ class RemoveTasks(Command, frozen=True):
 
 
 class RescheduleTasks(Command, frozen=True):
-    """Deletes the replicas of a lost node, and creates a new one for each slot."""
+    """Delete the replicas of a lost node, and create a new replica for each slot."""
 
     task_ids: list[str]
 
@@ -71,7 +71,7 @@ class TaskReport(Struct, frozen=True, omit_defaults=True):
 
 
 class ReportTasks(Command, frozen=True):
-    """A batch of status reports by a node's agent. `removed` are tasks whose containers no longer exist."""
+    """Record a batch of task statuses from a node's agent. `removed` are tasks whose containers no longer exist."""
 
     node_id: str
     reports: list[TaskReport] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Tenants."""
+"""Raft commands that manage tenants, their namespaces and their members."""
 
 from __future__ import annotations
 
@@ -8,13 +8,16 @@ from consensus.model.tenant import Defaults, Isolation, Tenant, TenantRole
 
 
 class CreateTenant(Command, frozen=True):
-    """Refused if one of its namespaces belongs to another tenant."""
+    """Create a tenant. Rejected if one of its namespaces belongs to another tenant."""
 
     tenant: Tenant
 
 
 class UpdateTenant(Command, frozen=True):
-    """Changes the fields that are set. Of `quotas`, those that are not in it stay, and None lifts one."""
+    """Change the fields of a tenant that are set.
+
+    Quotas that are missing from `quotas` stay unchanged, and a value of None removes a quota.
+    """
 
     tenant_id: str
     name: str | None = None
@@ -27,17 +30,18 @@ class UpdateTenant(Command, frozen=True):
 
 
 class SuspendTenant(Command, frozen=True):
-    """Stops the tenant's containers, or lets them start again."""
+    """Stop the tenant's containers, or allow them to start again."""
 
     tenant_id: str
     suspended: bool
 
 
 class AssignNamespace(Command, frozen=True):
-    """Adds a namespace to a tenant, or takes it away.
+    """Add a namespace to a tenant, or remove it.
 
     Attributes:
-        previous: the id of the tenant that has it now; refused if it is another one.
+        previous: the id of the tenant that is expected to own the namespace now. The command is rejected if another one
+            does.
     """
 
     tenant_id: str
@@ -47,7 +51,7 @@ class AssignNamespace(Command, frozen=True):
 
 
 class SetMember(Command, frozen=True):
-    """Gives a user a role in the tenant's namespaces; without one, the user leaves the tenant."""
+    """Give a user a role in the tenant's namespaces. If `role` is None, remove the user from the tenant."""
 
     tenant_id: str
     user_id: str
@@ -55,7 +59,7 @@ class SetMember(Command, frozen=True):
 
 
 class DeleteTenant(Command, frozen=True):
-    """Refused while its namespaces contain anything, except volumes if these are `kept`."""
+    """Delete a tenant. Rejected while its namespaces contain anything, except volumes if `kept` is set."""
 
     tenant_id: str
     kept: bool = False

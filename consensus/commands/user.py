@@ -1,4 +1,4 @@
-"""Users and their credentials."""
+"""Raft commands that manage users and their credentials."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ class CreateUser(Command, frozen=True):
 
 
 class UpdateUser(Command, frozen=True):
-    """Replaces a user's password hash or role, and makes the tokens issued before invalid.
+    """Replace a user's password hash or role, and invalidate the user's existing tokens.
 
     Attributes:
         revoke_keys: whether the user's API keys are deleted, too.
@@ -24,7 +24,7 @@ class UpdateUser(Command, frozen=True):
 
 
 class DeleteUser(Command, frozen=True, omit_defaults=True):
-    """Deletes a user. `heir`: the id of the user who gets all that acts for them; "" for nobody."""
+    """Delete a user. `heir` is the id of the user who takes over the objects that act on their behalf, or ""."""
 
     user_id: str
     heir: str = ""
@@ -35,13 +35,16 @@ class CreateApiKey(Command, frozen=True):
 
 
 class DeleteApiKey(Command, frozen=True):
-    """Deletes a key, and the keys and join tokens that were created with it."""
+    """Delete an API key, along with the keys and join tokens that were created with it."""
 
     key_id: str
 
 
 class RevokeToken(Command, frozen=True):
-    """`keeps_expired`: the proposer doubts its clock, so the revocations that seem to have expired stay."""
+    """Revoke a token until it expires.
+
+    `keeps_expired` is set if the proposer distrusts its clock. Revocations that appear to have expired are then kept.
+    """
 
     token_id: str
     expires_at_s: float

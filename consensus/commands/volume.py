@@ -1,4 +1,8 @@
-"""Volumes, and the copies of their data (`consensus.model.copy_record`)."""
+"""Raft commands for volumes and the copies of their data on nodes (`consensus.model.copy_record`).
+
+A volume's live copy holds its current data. A kept copy is older data that is retained, for example for undo.
+`engine_name` is a copy's volume name in the container engine.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +13,10 @@ from consensus.model.volume_group import VolumePolicy
 
 
 class CreateVolume(Command, frozen=True):
-    """`engine_name`: the copy that a clone or a snapshot has on its node already.
+    """Create a volume.
 
-    The `volume` of `policy` is ignored. Without a policy, the volume gets the cluster's defaults.
+    `engine_name` is the copy that a clone or snapshot already has on its node. The `volume` field of `policy` is
+    ignored. Without a policy, the volume gets the cluster's defaults.
     """
 
     volume: Volume
@@ -20,9 +25,9 @@ class CreateVolume(Command, frozen=True):
 
 
 class SealMountOptions(Command, frozen=True):
-    """Replaces the passwords that an earlier version has stored in a volume's mount options by `options_sealed`.
+    """Replace the plaintext passwords that an earlier version stored in mount options with `options_sealed`.
 
-    Refused unless the volume is the one that was created at `created_at_s`.
+    Rejected unless the volume is the one that was created at `created_at_s`.
     """
 
     name: str
@@ -31,10 +36,11 @@ class SealMountOptions(Command, frozen=True):
 
 
 class BindVolume(Command, frozen=True):
-    """Records that a local volume's data is now on `node_id`, in the copy `engine_name`.
+    """Record that a local volume's data is now on `node_id`, in the copy `engine_name`.
 
-    Refused if the data is no longer on `expected`, or while a task uses the volume. The previous copy is kept, unless
-    the data was `moved` from it. With a `cause` (`Undo.cause`), it is kept to undo that order.
+    Rejected if the data is no longer on the node `expected`, or while a task uses the volume. The previous copy is
+    retained, unless the data was `moved` from it. With a `cause` (`Undo.cause`), it is retained so that this request
+    can be undone.
     """
 
     name: str
@@ -46,22 +52,22 @@ class BindVolume(Command, frozen=True):
 
 
 class DeleteVolume(Command, frozen=True):
-    """Deletes a volume, and discards its data. Data on a node that is away is kept."""
+    """Delete a volume and discard its data. Data on an unreachable node is retained."""
 
     name: str
     force: bool = False
 
 
 class ResetVolume(Command, frozen=True):
-    """A user's order to go on with an empty volume, because its data is missing or its node is away."""
+    """Reset a volume to empty at a user's request, because its data is missing or its node is unreachable."""
 
     name: str
 
 
 class RestoreKeptCopy(Command, frozen=True):
-    """Makes a kept copy the data of `volume`, a bare name in the copy's namespace. The volume's present data is kept.
+    """Make a retained copy the data of `volume`, and retain the volume's current data.
 
-    A volume that does not exist is created.
+    `volume` is an unqualified name in the copy's namespace. It is created if it does not exist.
     """
 
     copy_id: str
@@ -73,16 +79,16 @@ class DeleteKeptCopy(Command, frozen=True):
 
 
 class ReportComparisons(Command, frozen=True):
-    """A former writer has compared its kept copies, by id, with the data that took over."""
+    """Record how a former writer's retained copies, by id, compare with the data that took over."""
 
     node_id: str
     comparisons: dict[str, Comparison]
 
 
 class KeepForUndo(Command, frozen=True, kw_only=True):
-    """A node has made `engine_name`, a copy of the volume's live copy `source`, which it is about to change.
+    """Record `engine_name` as an undo copy of the live copy `source`, which a node is about to change.
 
-    `cause`, `is_sync` and `is_partial` are those of `Undo`. Refused if `source` is not live.
+    `cause`, `is_sync` and `is_partial` are as in `Undo`. Rejected if `source` is not the live copy.
     """
 
     volume: str
@@ -95,20 +101,20 @@ class KeepForUndo(Command, frozen=True, kw_only=True):
 
 
 class UndoVolume(Command, frozen=True):
-    """Gives a volume the kept copy `copy_id` back, and restarts its apps with it. Its present data is kept in turn."""
+    """Restore a volume from the retained copy `copy_id`, and restart its apps. The current data is retained."""
 
     name: str
     copy_id: str
 
 
 class ExpireKeptCopy(Command, frozen=True):
-    """The leader's decision that a copy for an undo, or a redundant one, may go. Refused for all other copies."""
+    """Discard an undo copy or a redundant copy. Proposed by the leader, and rejected for any other copy."""
 
     copy_id: str
 
 
 class ClaimCopy(Command, frozen=True):
-    """A node asks for the record of a volume's copy, of which the cluster has none there.
+    """Create the record for a volume's copy on a node where the cluster has none recorded.
 
     `engine_name` is the copy that the node has from before feature level 4, or "" if it has none.
     """
@@ -119,9 +125,10 @@ class ClaimCopy(Command, frozen=True):
 
 
 class RenewCopy(Command, frozen=True):
-    """A node is about to replace the contents of a live copy, which begins a new line. Refused if it is not live.
+    """Record that a node is about to replace a live copy's contents, which starts a new data lineage.
 
-    With `load`, an app replaces them, and the volume does not move until EndDumpLoad.
+    Rejected if the copy is not live. With `load`, an app replaces the contents by loading a dump, and the volume does
+    not move until `EndDumpLoad`.
     """
 
     volume: str
@@ -131,7 +138,10 @@ class RenewCopy(Command, frozen=True):
 
 
 class EndDumpLoad(Command, frozen=True):
-    """The load of a dump into the live copy `engine_name` has ended. Unless `is_whole`, its old data returns."""
+    """Record that loading a dump into the live copy `engine_name` has ended.
+
+    Unless `is_whole` is set, the old data is restored.
+    """
 
     volume: str
     node_id: str
@@ -140,16 +150,19 @@ class EndDumpLoad(Command, frozen=True):
 
 
 class ReportReversion(Command, frozen=True):
-    """A node's disk went back to an earlier state, as `evidence` shows. Its volumes' data begins new lines."""
+    """Record that a node's disk reverted to an earlier state, as `evidence` shows.
+
+    The data of its volumes starts a new lineage.
+    """
 
     node_id: str
     evidence: str
 
 
 class RecordUpdateSnapshot(Command, frozen=True):
-    """A node has taken the due snapshot `name` of `volume`, or has failed to with `problem`.
+    """Record that a node has taken the requested snapshot `name` of `volume`, or has failed with `problem`.
 
-    Without `engine_name` and `problem`, none is needed any more.
+    If both `engine_name` and `problem` are empty, the snapshot is no longer needed.
     """
 
     volume: str
@@ -160,11 +173,11 @@ class RecordUpdateSnapshot(Command, frozen=True):
 
 
 class ReportCopies(Command, frozen=True):
-    """What a node's engine has, as far as it differs from the records.
+    """Record how the volumes in a node's container engine differ from the cluster's records.
 
     Attributes:
         present: live copies that exist.
-        absent: copies of any kind that do not.
+        absent: copies of any kind that do not exist.
     """
 
     node_id: str

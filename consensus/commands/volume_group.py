@@ -1,6 +1,7 @@
-"""Volumes with copies on other nodes (`consensus.model.volume_group`).
+"""Raft commands for replicated volumes (`consensus.model.volume_group`).
 
-A command with `group` and `epoch` is refused if the group no longer has this epoch.
+Volumes that are mounted together form a group, with one writer node and mirrors on other nodes. A command with `group`
+and `epoch` is rejected if the group is no longer at that epoch.
 """
 
 from __future__ import annotations
@@ -15,14 +16,18 @@ from consensus.model.volume_group import HandoverReason, Promotion, StoragePoolR
 
 
 class SetVolumePolicy(Command, frozen=True):
-    """`size`: the volume's new limit, which only the pool can change; 0 for none, and None to leave it."""
+    """Set a volume's replication policy.
+
+    `size` is the new size limit, which can change only in the storage pool. 0 means no limit, and None leaves it
+    unchanged.
+    """
 
     policy: VolumePolicy
     size: Memory | None = None
 
 
 class BeginHandover(Command, frozen=True):
-    """Moves a volume, and those that are mounted with it, to the node `to`. The leader proposes it for drains."""
+    """Start moving a volume, and those mounted with it, to the node `to`. The leader also proposes this for drains."""
 
     volume: str
     to: str
@@ -30,7 +35,7 @@ class BeginHandover(Command, frozen=True):
 
 
 class CancelHandover(Command, frozen=True):
-    """Leaves the volume's group on its writer. `since_s` is that of the handover."""
+    """Cancel a move, leaving the volume's group on its writer. `since_s` identifies the handover by its start time."""
 
     volume: str
     since_s: float
@@ -38,7 +43,10 @@ class CancelHandover(Command, frozen=True):
 
 
 class PromoteCopy(Command, frozen=True):
-    """A user's order to go on with a copy, because the writer is away or has lost the data. "" is the newest copy."""
+    """Promote a mirror at a user's request, because the writer is unreachable or has lost the data.
+
+    An empty `node_id` selects the mirror with the newest data.
+    """
 
     volume: str
     node_id: str = ""
@@ -48,7 +56,7 @@ class PromoteCopy(Command, frozen=True):
 
 
 class GroupPlan(Struct, frozen=True, omit_defaults=True):
-    """A group as the leader wants it. `unfenced` says why it needs no fence; "" if it does."""
+    """The desired configuration of a volume group. `unfenced` says why it needs no fence, or is "" if it needs one."""
 
     volumes: tuple[str, ...]
     mirrors: tuple[str, ...] = ()
@@ -56,7 +64,7 @@ class GroupPlan(Struct, frozen=True, omit_defaults=True):
 
 
 class ArrangeGroups(Command, frozen=True):
-    """Replaces groups of one writer, given with their epochs, by `plans`. Mirrors that are left out are discarded."""
+    """Replace one writer's groups, given with their epochs, by `plans`. Mirrors that are omitted are discarded."""
 
     writer: str
     replaced: dict[str, int]
@@ -64,7 +72,7 @@ class ArrangeGroups(Command, frozen=True):
 
 
 class AddReplica(Command, frozen=True):
-    """Gives volumes that are mounted together their first replica, on `node_id`, unless a user has set their copies."""
+    """Give volumes that are mounted together their first mirror, on `node_id`, unless a user has set their copies."""
 
     volumes: tuple[str, ...]
     writer: str
@@ -72,14 +80,14 @@ class AddReplica(Command, frozen=True):
 
 
 class DelayReplica(Command, frozen=True):
-    """Says why a volume that awaits its first replica gets none. An empty `problem` clears the last one."""
+    """Record why a volume cannot get its first mirror yet. An empty `problem` clears the reason."""
 
     volume: str
     problem: str
 
 
 class DelayHandover(Command, frozen=True):
-    """Says why the group cannot leave its writer, which drains. With `problem` "", the last reason is void."""
+    """Record why a group cannot move off its draining writer. An empty `problem` clears the reason."""
 
     group: str
     epoch: int
@@ -92,14 +100,17 @@ class BeginFailover(Command, frozen=True):
 
 
 class CancelFailover(Command, frozen=True):
-    """The writer is back with its data."""
+    """Cancel a failover, because the writer is back with its data."""
 
     group: str
     failover: int
 
 
 class DelayFailover(Command, frozen=True):
-    """Says why no copy is promoted. A person's order lapses with it, so that it has no effect at some later time."""
+    """Record why no mirror can be promoted.
+
+    This also cancels a user's promotion request, so that it cannot take effect at some later time.
+    """
 
     group: str
     failover: int
@@ -109,10 +120,13 @@ class DelayFailover(Command, frozen=True):
 
 
 class FinishFailover(Command, frozen=True):
-    """Makes a mirror the writer. `engine_names`: by volume, the copies that it has made of a complete round.
+    """Complete a failover by making a mirror the writer.
 
-    `whole_databases`: with an order, the databases whose received WAL the mirror has said to be complete.
-    `snapshots`: by volume, the name of its snapshot in that round.
+    Attributes:
+        engine_names: the copies that the mirror has made from a complete replication round, by volume.
+        whole_databases: for a user-requested failover, the databases whose received WAL the mirror reported as
+            complete.
+        snapshots: the name of each volume's snapshot in that round.
     """
 
     group: str
@@ -132,7 +146,7 @@ class ReportPool(Command, frozen=True):
 
 
 class ReportMirror(Command, frozen=True):
-    """The mirror on `node_id` has a complete round of this epoch, or with `current` false no longer has one."""
+    """Record whether the mirror on `node_id` has a complete replication round of this epoch (`current`)."""
 
     group: str
     epoch: int
@@ -141,7 +155,10 @@ class ReportMirror(Command, frozen=True):
 
 
 class SetInSync(Command, frozen=True):
-    """Replaces the group's `in_sync` if that still has `version`, so that a delayed command cannot undo a later one."""
+    """Replace the group's set of in-sync mirrors.
+
+    This applies only if the set still has `version`, so that a delayed command cannot undo a later one.
+    """
 
     group: str
     epoch: int
@@ -150,16 +167,16 @@ class SetInSync(Command, frozen=True):
 
 
 class ForgetMirrors(Command, frozen=True):
-    """The node has followed the orders to remove the snapshots under `keys`."""
+    """Record that a node has removed the mirror snapshots under `keys`, as requested."""
 
     node_id: str
     keys: tuple[str, ...]
 
 
 class ReportFence(Command, frozen=True):
-    """The writer's kernel enforces leases of the usual length, or it cannot because of `problem`.
+    """Record that the writer's kernel enforces leases of normal length, or cannot because of `problem`.
 
-    It ends the long lease if `extended_at` is the group's.
+    This ends an extended lease if `extended_at` matches the group's.
     """
 
     group: str
@@ -169,14 +186,14 @@ class ReportFence(Command, frozen=True):
 
 
 class ExtendLease(Command, frozen=True):
-    """A daemon that is about to restart asks for leases of `seconds` for the groups that it writes."""
+    """Request leases of `seconds` for the groups that a node writes, because its daemon is about to restart."""
 
     node_id: str
     seconds: float
 
 
 class BoundLags(Command, frozen=True):
-    """Replaces the group's `lag_bounds`. The leader commits it before a lease that would break one of them."""
+    """Replace the group's `lag_bounds`. The leader commits this before granting a lease that would violate one."""
 
     group: str
     epoch: int
@@ -184,7 +201,7 @@ class BoundLags(Command, frozen=True):
 
 
 class NoteRoom(Command, frozen=True):
-    """Says why the group's apps could start on no node but its writer; "" if they could."""
+    """Record why the group's apps could not start on any node except its writer, or "" if they could."""
 
     group: str
     epoch: int
@@ -192,7 +209,10 @@ class NoteRoom(Command, frozen=True):
 
 
 class StopForHandover(Command, frozen=True):
-    """The data is nearly at its target, so the group's tasks stop. Refused while a run of a job uses the group."""
+    """Stop the group's tasks for a handover, because the target has nearly all of the data.
+
+    Rejected while a job run uses the group.
+    """
 
     group: str
     epoch: int
@@ -200,7 +220,11 @@ class StopForHandover(Command, frozen=True):
 
 
 class FinishHandover(Command, frozen=True):
-    """`engine_names`: by volume, the target's copies, which have all data. For the reason `pool`, only the new ones."""
+    """Complete a handover by making the target the writer.
+
+    `engine_names` has the target's complete copies, by volume. For a move into the storage pool (reason `pool`), it has
+    only the new copies.
+    """
 
     group: str
     epoch: int

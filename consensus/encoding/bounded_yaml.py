@@ -1,9 +1,10 @@
-"""The one place that loads YAML. A document is measured before anything is built of it.
+"""Loads YAML with size and depth limits. All YAML in Hivemind is loaded through this module.
 
-The parser's events tell what each alias and merge key stands for, in time proportional to the text. They also tell the
-depth: libyaml's composer recurses in C, and a deep document would end the process.
+A document is measured before any objects are built from it. The parser's events reveal the expanded size of each alias
+and merge key, in time proportional to the text. They also reveal the depth, which matters because libyaml's composer
+recurses in C and a deep document would crash the process.
 
-All functions raise yaml.YAMLError and `consensus.model.expansion.TooLarge`.
+All functions may raise yaml.YAMLError and `consensus.model.expansion.TooLarge`.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from consensus.model.expansion import (
 
 FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 MAX_KEY_CHARACTERS = 4096
-"""Readers repeat a key in the path of each value below it."""
+"""The maximum key length. It matters because readers repeat a key in the path of every value below it."""
 MAX_ITEMS = 100_000
-"""Of one list or mapping. Counting up to the limit of all values takes seconds."""
+"""The maximum number of items in one list or mapping. Counting up to the overall value limit takes seconds."""
 _NO_BREAK = "\u00a0"
 _NO_BREAK_AS_SYNTAX = re.compile(rf"(-|[\w./-]+:)?{_NO_BREAK}")
 
@@ -37,9 +38,9 @@ class MisleadingSpace(yaml.YAMLError):
 
 
 def check_spaces(text: str) -> None:
-    """Raise MisleadingSpace if a line of valid YAML has a no-break space in its indentation, or after its key or dash.
+    """Raise `MisleadingSpace` if valid YAML has a no-break space in an indentation, or after a key or dash.
 
-    Web pages put these into what people copy. The parser takes them for text, and so builds another document.
+    Text copied from web pages often has these. The parser treats them as text, and so builds a different document.
     """
     if _NO_BREAK not in text:
         return
@@ -52,11 +53,11 @@ def check_spaces(text: str) -> None:
 
 
 def _blame_spaces(text: str, error: yaml.MarkedYAMLError) -> None:
-    """Raise MisleadingSpace if a character that looks like a space is near the error."""
+    """Raise `MisleadingSpace` if there is a tab or no-break space near the parse error."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
         return
-    # A line with a no-break space is text, at which only the next line fails.
+    # Also check the previous line: a line with a no-break space parses as text, so only the next line fails.
     for number, line in list(enumerate(text.split("\n"), 1))[max(0, mark.line - 1) : mark.line + 1]:
         if "\t" in line[: len(line) - len(line.lstrip())]:
             raise MisleadingSpace(f"line {number}: expected spaces before the text, got a tab")
@@ -67,7 +68,7 @@ def _blame_spaces(text: str, error: yaml.MarkedYAMLError) -> None:
 
 
 class _Size:
-    """What a node has with all aliases replaced. `height` is its number of levels."""
+    """The size of a YAML node with all aliases expanded. `height` is its nesting depth."""
 
     def __init__(self, characters: int = 0, *, anchor: str | None = None, is_mapping: bool = False) -> None:
         self.characters = characters
@@ -113,9 +114,9 @@ def _measure(text: str | bytes, loader_class: Any, allowance: Allowance) -> None
 
 
 def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], allowance: Allowance) -> None:
-    """Count one event of the document against the limits.
+    """Count one parser event against the limits.
 
-    `parents` are the open collections. `anchors` has None for those among them.
+    `parents` are the collections that are still open. Their anchors map to None in `anchors`.
     """
     is_key = bool(parents) and parents[-1].expects_key
     size: _Size | None
@@ -149,7 +150,7 @@ def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], a
 
 @contextmanager
 def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Iterator[Any]:
-    """Open a loader of `loader_class` for `text`, which is within the limits."""
+    """Check `text` against the limits, and yield a loader of `loader_class` for it."""
     _measure(text, loader_class, allowance or get_allowance())
     loader = loader_class(text)
     try:

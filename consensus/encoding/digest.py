@@ -1,4 +1,4 @@
-"""The version of a row, which clients see as an ETag. Rows with equal content have equal digests."""
+"""Computes the content digest of a state row, which API clients see as its ETag."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from msgspec import Struct
 
 def digest_row(row: Struct) -> str:
     """Return the digest of a row: twelve hexadecimal digits."""
-    # Sorting needs text as keys, and some rows have mappings by port.
+    # Sorting requires string keys, and some rows have mappings keyed by port number.
     sorted_row = msgspec.to_builtins(row, str_keys=True, order="sorted")
     return hashlib.blake2b(msgspec.msgpack.encode(sorted_row), digest_size=6).hexdigest()

@@ -1,4 +1,4 @@
-"""Signatures of webhooks: those that Hivemind checks, and those that it makes."""
+"""HMAC signatures for incoming and outgoing webhooks."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ def sign_hex(secret: str, body: bytes) -> str:
 
 
 def sign_standard(key: bytes, message_id: str, timestamp: str, body: bytes) -> str:
-    """Return the signature of the Standard Webhooks specification, as GitLab makes it."""
+    """Return a signature according to the Standard Webhooks specification, as GitLab computes it."""
     signed = f"{message_id}.{timestamp}.".encode() + body
     return "v1," + base64.b64encode(hmac.new(key, signed, hashlib.sha256).digest()).decode()

@@ -1,4 +1,4 @@
-"""Points in time in the API's format."""
+"""Formats and parses timestamps in the API's format, RFC 3339."""
 
 from __future__ import annotations
 
@@ -14,12 +14,15 @@ def format_utc(time_s: float) -> str:
 
 @lru_cache(maxsize=64)
 def _format_seconds(seconds: int) -> str:
-    """Return the time without its zone. Every log entry needs it, and those of one second share it."""
+    """Format the time without its zone. Cached, because all log entries within one second share the result."""
     return datetime.fromtimestamp(seconds, UTC).isoformat().removesuffix("+00:00")
 
 
 def parse_deadline(text: str) -> float:
-    """Return Unix seconds of a time, or of the end of a day such as `2027-06-30`. Raises ValueError, OverflowError."""
+    """Parse a time, or the end of a day such as `2027-06-30`, into Unix seconds.
+
+    Raises ValueError or OverflowError.
+    """
     end = datetime.fromisoformat(text)
     if "T" not in text and " " not in text:
         end += timedelta(days=1)

@@ -1,7 +1,7 @@
-"""Log entries, and the feature levels that gate them.
+"""Raft log entries, and the feature levels that keep mixed-version clusters compatible.
 
 entry.py          the encoding of commands in the log
-errors.py         the errors of a proposal
-features.py       feature levels, which keep commands out of the log that some node cannot apply
-struct_fields.py  the fields of structs, and the structs that their values can contain
+errors.py         the exceptions that a proposal can raise
+features.py       feature levels, which keep a command out of the log until every node can apply it
+struct_fields.py  reflection helpers: a struct's fields, and the struct types that they can contain
 """

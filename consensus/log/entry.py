@@ -1,4 +1,7 @@
-"""The encoding of commands in the log: msgpack maps, so that new fields get their defaults in old entries."""
+"""The encoding of commands in the Raft log.
+
+Entries are msgpack maps, so that fields added later get their defaults when old entries are decoded.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from consensus.model.origin import Origin
 class CommandId(Struct, frozen=True):
     """The unique id of a command: the proposer's session, and a number in it that begins at 1.
 
-    The state machine applies each id once, and repeats the answer after that (Ongaro's thesis, §6.3).
+    The state machine applies each id once, and returns the saved outcome for any retry (Ongaro's thesis, §6.3).
     """
 
     session: str
@@ -24,7 +27,7 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One command in the log.
 
     Attributes:
-        answered_below: the proposer no longer needs answers to commands with a lower number.
+        answered_below: the proposer no longer needs the outcomes of commands with a lower number.
         time_s: the proposer's wall clock, in Unix seconds.
         origin: the user and the request, if a user asked for the command.
         level: the feature level that a node needs to apply the command.
@@ -39,7 +42,7 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Part(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A part of an Entry that is too large for one log entry. It is applied with the last part."""
+    """One chunk of an `Entry` that is too large for a single log entry. The last chunk triggers applying it."""
 
     id: CommandId
     number: int
@@ -57,7 +60,7 @@ _ENTRY, _PART = b"\x01", b"\x02"
 
 
 class _Level(Struct, frozen=True):
-    """The field that can be read from the entries of any version."""
+    """An entry's feature level alone, which can be decoded from entries of any version."""
 
     level: int = 1
 
@@ -69,15 +72,15 @@ _part_decoder = msgspec.msgpack.Decoder(Part)
 
 
 def encode(entry: Entry) -> list[bytes]:
-    """Return the log entries for `entry`, which must be proposed in this order."""
+    """Encode `entry` as one or more log entries, which must be proposed in this order."""
     return _split(entry, _encoder.encode(entry))
 
 
 def encode_checked(entry: Entry) -> list[bytes]:
-    """Encode an entry as `encode` does, and check that it can be decoded: any other would stop the state machines of
-    all nodes.
+    """Like `encode`, but also verify that the entry can be decoded.
 
-    Structs check their types and bounds only when they are decoded, so a command can be made with any value.
+    An undecodable entry would stop the state machines of all nodes. Structs validate their types and bounds only when
+    they are decoded, so a command can be constructed with any value.
 
     Raises:
         ValueError: the entry has a value that its type does not allow. The message names the field.
@@ -120,7 +123,7 @@ def decode_entry(data: bytes | memoryview) -> Entry:
     try:
         entry = _entry_decoder.decode(data)
     except msgspec.DecodeError:
-        # A higher level explains the error: the command, or one of its values, is unknown here.
+        # If the entry needs a higher feature level, report that instead, because it explains the error.
         _require_level(_level_decoder.decode(data).level)
         raise
     _require_level(entry.level)

@@ -1,8 +1,8 @@
-"""The errors of a proposal.
+"""Exceptions raised when proposing a command to the cluster.
 
 ConsensusError
 ├── Unavailable       there was no leader in time; the command was not applied, and can be repeated
-│   └── StorageFull   there is no leader because the disk has no room for the log
+│   └── StorageFull   there is no leader because the disk has no space for the log
 └── OutcomeUnknown    the command may have been applied, or may be later; retry only with the same command id
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 
 class ConsensusError(Exception):
-    """Base of the errors of a proposal. A refused command is no error: its outcome is a Refusal."""
+    """Base class of proposal errors. A refused command is not an error: its outcome is a `Refusal`."""
 
 
 class Unavailable(ConsensusError):
@@ -22,8 +22,8 @@ class Unavailable(ConsensusError):
 
 
 class StorageFull(Unavailable):
-    """There is no room for the log on disk. The cluster recovers by itself once there is."""
+    """The disk has no space for the Raft log. The cluster recovers automatically once space is freed."""
 
 
 class OutcomeUnknown(ConsensusError):
-    """The deadline passed after the command was sent."""
+    """The proposal timed out after the command was sent, so the command may or may not be applied."""

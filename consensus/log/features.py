@@ -1,17 +1,18 @@
-"""Feature levels, which keep commands out of the log that some node cannot apply.
+"""Feature levels: version gates that keep rolling upgrades safe in a mixed-version cluster.
 
-A version supports all levels up to LEVEL. The cluster has agreed on a level that all of its nodes support, and commands
-that need a higher one are refused. After the last node is upgraded, the leader raises the cluster's level
-(orchestrator/features.py). From then on, nodes that do not support it cannot join.
+A command must not enter the Raft log until every node can apply it. Each version supports all levels up to `LEVEL`. The
+cluster has an agreed level that all of its nodes support, and refuses commands that need a higher one. After the last
+node is upgraded, the leader raises the cluster's level (orchestrator/features.py). From then on, nodes that do not
+support it cannot join. Each named constant here is the level that enables one feature.
 
-A new command, or a new field that changes the effect of a command, needs a higher LEVEL than the latest release, and an
-entry in COMMANDS_SINCE or FIELDS_SINCE. A field that is only stored and shown can do without, but older versions drop
-it. The tests fail until the field is also in the list of its level (tests/consensus/entry_fields.py).
+A new command, or a new field that changes a command's effect, needs a higher `LEVEL` than the latest release, and an
+entry in `COMMANDS_SINCE` or `FIELDS_SINCE`. A field that is only stored and displayed needs no entry, but older
+versions drop it. The tests fail until the field is also listed under its level in tests/consensus/entry_fields.py.
 
 A new field of a stored struct needs a default and `omit_defaults`, so that rows without it keep their bytes
 (replica/row_encoding.py).
 
-Commands that the daemon proposes by itself, such as reports and placements, must leave new fields at their defaults
+Commands that the daemon proposes automatically, such as reports and placements, must leave new fields at their defaults
 while `state.feature_level` is lower. Otherwise they would be refused during an upgrade. An entry must have the same
 effect in every version: if the effect of an old command changes, `apply` must check `draft.state.feature_level`.
 """
@@ -278,203 +279,281 @@ from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsOperation
 from consensus.store.tables import TABLES, find_command_table
 
 LEVEL = 8
-"""The latest release supports level 7. Changes before the next release belong to level 8."""
+"""The highest feature level that this version supports.
+
+The latest release supports level 7. Changes before the next release belong to level 8.
+"""
 UDP_ALERTS = 8
 """From this level on, a node raises an alert while its gossip works only over TCP."""
 RESTIC_FORMAT = 7
-"""From this level on, backups store volumes and dumps in restic's format, and restores resume and salvage them."""
+"""From this level on, backups store volumes and dumps in restic's format.
+
+Restores from them can resume, and can salvage damaged backups.
+"""
 NAMES_PER_NAMESPACE = 3
-"""From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
-references such as ``shop/web``."""
+"""From this level on, names are unique per namespace instead of cluster-wide.
+
+Older versions cannot decode references such as ``shop/web``.
+"""
 TENANTS = 3
-"""From this level on, a user of some namespaces cannot preempt containers of others."""
+"""From this level on, a user limited to some namespaces cannot preempt containers in other namespaces."""
 TRACES = 3
-"""From this level on, log entries name the trace of their request."""
+"""From this level on, log entries carry the trace context of their request."""
 APP_EVENTS = 3
-"""From this level on, the creation and deletion of an app are events, which older versions would not count."""
+"""From this level on, creating or deleting an app emits an event, which older versions would not count."""
 REPEATED_ROLLBACKS = 3
-"""From this level on, a rollback of a deployment that already rolls back is accepted."""
+"""From this level on, a request to roll back a deployment that is already rolling back is accepted."""
 ROLLBACK_SHARES = 8
-"""From this level on, a rollback records the serving replicas, which limit the rejected revision's traffic."""
+"""From this level on, a rollback records the serving replicas, to cap the rejected revision's traffic."""
 STACK_INTENT = 8
-"""From this level on, a stack's alerts and history follow its settings, and settings changes have a conflict rule."""
+"""From this level on, a stack's settings determine its alerts and history.
+
+Conflicting changes to the settings are also resolved by a rule.
+"""
 RETURNS_TO_STANDBY = 3
-"""From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
+"""From this level on, a blue-green deployment of the standby revision reuses the standby's replicas."""
 DOMAINS_OF_NAMESPACES = 4
-"""From this level on, a user of some namespaces cannot add routes to the domains of others."""
+"""From this level on, a user limited to some namespaces cannot route other namespaces' domains."""
 ANONYMOUS_VOLUMES = 4
-"""From this level on, replicas pass on the data in their images' `VOLUME` paths and in their anonymous volumes."""
+"""From this level on, a replacement replica inherits the data in `VOLUME` paths and anonymous volumes."""
 PROJECT_MOUNTS = 4
-"""From this level on, mounts of stacks and manifests hide the image's files, and config files can be writable."""
+"""From this level on, mounts in stacks and manifests hide the image's files at their path.
+
+Config files can also be mounted writable.
+"""
 VOLUME_COPIES = 4
-"""From this level on, the cluster has records of the copies of local volumes' data."""
+"""From this level on, the cluster tracks the copies of each local volume's data."""
 BOUND_CREDENTIALS = 4
-"""From this level on, log entries name the credentials of their request, keys and join tokens end with the key or user
-that created them, names of keys are unique for each user, and the scopes of a tenant end with it."""
+"""From this level on, credentials are bound to their creator.
+
+Log entries record the credentials of their request. API keys and join tokens are revoked together with the key or user
+that created them. Key names are unique per user, and a tenant's scopes are revoked when the tenant is deleted.
+"""
 EXPORTED_AUDIT = 4
-"""From this level on, the leader sends the audit log to the target of the logs, and records how far it has come."""
+"""From this level on, the leader exports the audit log to the log destination, and records its progress."""
 CONFINED_WORKLOADS = 4
-"""From this level on, apps, jobs and pipelines note that their author's rights are limited."""
+"""From this level on, apps, jobs and pipelines record that their author has limited permissions."""
 GUARDED_SERVERS = 4
-"""From this level on, volumes and backup schedules note that a user without power over nodes has named their server."""
+"""From this level on, volumes and backup schedules record if an unprivileged user chose their server.
+
+Unprivileged means without permissions over nodes.
+"""
 ENDING_APPS = 4
-"""From this level on, the cluster records stopped apps, and deployments note that they update a one-shot."""
+"""From this level on, the cluster records stopped apps, and whether a deployment updates a one-shot app."""
 BACKUP_ADVICE = 4
-"""From this level on, the alert about a backup names the command that repeats it."""
+"""From this level on, a backup alert includes the command that retries the backup."""
 GUARDED_PLACEMENT = 4
-"""From this level on, workloads with a network policy or `internal` stay off nodes without the overlay."""
+"""From this level on, `internal` workloads and those with a network policy need a node with the overlay."""
 DEPLOY_KEYS = 4
-"""From this level on, pipelines read repositories over SSH."""
+"""From this level on, pipelines can clone repositories over SSH."""
 ROUTE_LOGINS = 4
-"""From this level on, routes can have a login. Older nodes would drop the field, and serve them to everybody."""
+"""From this level on, routes can require a login. Older nodes would drop the field and serve everybody."""
 PUBLISH_MODES = 4
-"""From this level on, ports have a `mode`, and a change of only that or of `host_address` replaces no replica."""
+"""From this level on, ports have a `mode`. Changing only `mode` or `host_address` replaces no replica."""
 MEASURED_STATES = 4
-"""From this level on, replicas wait for their ports, those without a check have the health `none`, and deployments are
-watched after their promotion, during which a further one may begin."""
+"""From this level on, replica readiness is measured more closely.
+
+Replicas are not ready until they listen on their ports, and replicas without a health check have the health `none`.
+Deployments are monitored after their promotion, and a new deployment may start during that time.
+"""
 UNIDENTIFIED_ARCHIVES = 4
-"""From this level on, scans record the Java archives that they could not identify."""
+"""From this level on, image scans record the Java archives that they could not identify."""
 CERTIFICATE_DIRECTORIES = 4
-"""From this level on, certificates record their ACME server, and only new values of settings end their pauses."""
+"""From this level on, certificates record their ACME server.
+
+Their retry backoff is reset only when a setting gets a new value.
+"""
 ORDERED_PUSHES = 4
-"""From this level on, a webhook that arrives out of order begins a run with the head of the branch."""
+"""From this level on, a webhook that arrives out of order starts a run at the head of the branch."""
 GIT_STACKS = 4
 """From this level on, a pipeline can deploy a stack."""
 PATIENT_ROLLOUTS = 6
-"""Rollouts record the progress that their deadline needs, hooks have no default timeout, and the single replica of a
-compose service that listens on no port stops before its successor starts."""
+"""From this level on, rollouts record their progress, against which their deadline is measured.
+
+Also, hooks have no default timeout, and the only replica of a Compose service that listens on no port is stopped before
+its replacement starts.
+"""
 INFERRED_PORTS = 7
-"""Replicas report their ports, and wait for those that they declare or that their predecessors have listened on."""
+"""From this level on, replicas report the ports that they listen on.
+
+A replica waits for the ports that it declares or that its predecessors listened on.
+"""
 BUILD_AFFINITY = 6
-"""Images record the node that built them, which then builds their next version."""
+"""From this level on, an image records the node that built it, which then builds its next version."""
 SUBMITTED_BUILDS = 6
-"""The node that builds an image takes its context while the client still sends it."""
+"""From this level on, the build node receives the build context while the client is still uploading it."""
 GROWING_PROTECTION = 6
-"""Policies record whether Hivemind chose the number of copies, and the leader adds replicas to such volumes."""
+"""From this level on, a volume policy records whether its number of copies was chosen automatically.
+
+The leader adds volume replicas to such volumes.
+"""
 COMPARED_FAILOVERS = 6
-"""A former writer compares its data with the replica that took over, and a stack gets one alert about the result."""
+"""From this level on, a volume's former writer compares its data with the replica that took over.
+
+The stack gets one alert with the result.
+"""
 FINDINGS = 5
-"""From this level on, tasks have findings, cloud machines a stage, and closed domains their reasons."""
+"""From this level on, tasks report findings, cloud machines their stage, and closed domains the reason."""
 AWAITED_REPLICAS = 5
-"""From this level on, a replica on a lost node stays beside its successor until that serves."""
+"""From this level on, a replica on a lost node is kept until its replacement is serving."""
 WRITERS_STAY_UP = 5
-"""From this level on, a writer's copies can renew its lease, the log bounds their lag, and a writer is also lost when
-its pool or its engine is."""
+"""From this level on, a replicated volume's mirrors can renew the lease of its writer node.
+
+The log also bounds the mirrors' lag, and a writer counts as lost when its storage pool or container engine fails.
+"""
 UNDO = 5
-"""From this level on, what replaces a volume's data keeps it for a while, and the state has the loads of dumps."""
+"""From this level on, operations that replace a volume's data keep the old data for a while, for undo.
+
+The state also tracks the loading of database dumps.
+"""
 OBSERVED_SYNC = 5
-"""From this level on, the state says when a repository was last read, and which of its files a stack has read."""
+"""From this level on, the state records when a Git repository was last polled, and the files a stack read."""
 WHOLE_DEPLOYS = 5
-"""From this level on, a stack has a checkpoint to return to, and a published port changes without new replicas."""
+"""From this level on, a stack has a rollback checkpoint, and a published port changes without new replicas."""
 VERIFIED_BACKUPS = 5
-"""From this level on, backup schedules can read their backups back."""
+"""From this level on, backup schedules can verify their backups by reading them back."""
 INCREMENTAL_BACKUPS = 5
 """From this level on, backup schedules can store only the blocks that have changed."""
 COMPARED_AGES = 5
-"""From this level on, the cluster alerts about wrong clocks and about disks that went back to an earlier state."""
+"""From this level on, the cluster alerts on wrong clocks and on disks that reverted to an earlier state."""
 SECRET_REFERENCES = 5
-"""From this level on, nodes expand the references to secret values in commands, variables, labels and checks."""
+"""From this level on, nodes expand secret references in commands, variables, labels and health checks."""
 OWNERS = 5
-"""From this level on, whatever acts without a request has an owner, and stops when that person lacks the rights."""
+"""From this level on, anything that acts automatically has an owner, and stops if the owner loses permission."""
 OBSERVED_DOMAINS = 5
-"""From this level on, nodes report the responses of domains, and know their pages, compression and HSTS."""
+"""From this level on, nodes report how domains respond, and support domain pages, compression and HSTS."""
 DATABASES = 5
-"""From this level on, an app can be a database, whose commits a copy confirms."""
+"""From this level on, an app can be a database whose commits are confirmed by a synchronous standby."""
 CATALOG = 5
-"""From this level on, the cluster keeps collections of templates."""
+"""From this level on, the cluster stores template catalogs."""
 REHEARSED_UPGRADES = 6
-"""From this level on, a major upgrade records what it drops, and is rolled back if the new version does not start.
-A restore or an undo of a database restarts the apps that follow it."""
+"""From this level on, a major database upgrade is rolled back if the new version does not start.
+
+The upgrade also records what it drops. Restoring a database, or undoing a restore, restarts the apps that depend on it.
+"""
 ADAPTED_TEMPLATES = 6
-"""From this level on, a stack from a template records its remapped ports, its corrected mounts and its pool."""
+"""From this level on, a stack from a template records its remapped ports, corrected mounts and pool."""
 RECOVERY_ADVICE = 6
-"""From this level on, the state has how far late WAL archives reach, and stored advice for lost data uses them."""
+"""From this level on, the state records how far lagging WAL archives reach, for advice after data loss."""
 BACKUP_POLICY = 6
-"""One policy backs up all stacks into a repository."""
+"""From this level on, a single policy can back up all stacks into a repository."""
 ROLLED_BACK_IMAGES = 6
-"""From this level on, the cluster remembers the digests that an app was rolled back from."""
+"""From this level on, the cluster records the image digests that an app was rolled back from."""
 RESTORES = 6
-"""The level from which whole stacks are restored."""
+"""From this level on, whole stacks can be restored from a backup."""
 STACK_DEPLOYS = 6
-"""From this level on, each deploy of a stack is a row, which the leader finishes or rolls back."""
+"""From this level on, each stack deploy is stored as a row, which the leader completes or rolls back."""
 STACK_STATES = 7
 """From this level on, a stack has a row with its current deploy, and migrations belong to their deploy."""
 STACK_SETTINGS = 7
 """From this level on, a stack has settings, which every deploy merges into its files."""
 ADOPTIONS = 7
-"""From this level on, a deploy can adopt a running compose project."""
+"""From this level on, a deploy can take over a running Compose project."""
 STORED_RESPONSES = 6
 """From this level on, the cluster stores the responses of requests with an Idempotency-Key."""
 DECRYPTED_VALUES = 6
-"""From this level on, the stored files of a stack keep decrypted values apart, and have references to them."""
+"""From this level on, a stack's stored files hold references to decrypted values, which are kept separately."""
 CHECKED_ROLLBACKS = 6
 """From this level on, a failed deployment is not rolled back to ports or routes that are no longer available."""
 INPUT_AUTHORS = 6
-"""From this level on, the state has the rights of who wrote a secret or config file, and who chose a destination."""
+"""From this level on, the state records the permissions of the author of each secret and config file.
+
+It also records who chose a destination.
+"""
 SCHEDULED_SERVICES = 6
 """From this level on, jobs can depend on apps, and a service of a compose file can have a schedule."""
 RESTORED_LINES = 6
-"""From this level on, a volume records which line of its data a restore has begun."""
+"""From this level on, a volume records the data lineage that a restore started."""
 STRIPPED_PREFIXES = 6
 """From this level on, a route can strip a part of its path."""
 ROUTE_RULES = 6
-"""From this level on, a route can have headers, CORS, a rate limit, and patterns that redirect and rewrite."""
+"""From this level on, a route can have headers, CORS, a rate limit, and redirect and rewrite patterns."""
 OBSERVED_DATABASES = 6
-"""From this level on, a database's confirmation ends with its replica, and a failover records that it was lossless."""
+"""From this level on, a database's synchronous standby confirmation ends when its replica ends.
+
+A failover also records whether it was lossless.
+"""
 DURABLE_RESPONSES = 6
-"""From this level on, a route can delay its responses to writes until these are replicated."""
+"""From this level on, a route can hold back responses to writes until the writes are replicated."""
 OPERATIONS = 7
-"""From this level on, one table decides which long operations may overlap, and the others wait for their turn."""
+"""From this level on, a conflict table decides which long operations may overlap and which must wait."""
 PARTIAL_PARTITIONS = 7
-"""From this level on, voters relay around broken links; these, unreachable nodes and slow disks raise alerts."""
+"""From this level on, voters relay Raft messages around broken links.
+
+Broken links, unreachable nodes and slow disks also raise alerts.
+"""
 PARTIAL_UNDO = 7
-"""Outside the pool, a deploy of a folder keeps only the files that it replaces."""
+"""From this level on, deploying a folder outside the storage pool keeps only the replaced files for undo."""
 STARTABLE_SUCCESSORS = 7
-"""From this level on, no operation stops a serving replica whose successor could not start."""
+"""From this level on, no operation stops a serving replica if its replacement would be unable to start."""
 GUARDED_BACKUPS = 7
-"""From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
+"""From this level on, a backup policy keeps all recent recovery points.
+
+Inconclusive restore tests also raise an alert.
+"""
 RECORDED_CHECKS = 8
-"""The state has the last check of each stack's recovery points, and alerts about its findings."""
+"""From this level on, the state records the last check of each stack's recovery points, with alerts."""
 PROJECT_SNAPSHOTS = 8
-"""Recovery points have a restic snapshot of their compose project, which an older leader would prune."""
+"""From this level on, recovery points include a restic snapshot of their Compose project.
+
+An older leader would prune that snapshot.
+"""
 RECORDED_FAILURES = 8
-"""From this level on, the state lists the failed backups whose remains a prune may delete."""
+"""From this level on, the state lists the failed backups whose leftover data a prune may delete."""
 DATA_TRANSFERS = 8
-"""From this level on, a volume that is added to a stack's service gets the files of the replica that it replaces."""
+"""From this level on, a volume added to a stack's service is filled from the replica being replaced."""
 DATA_HOLDS = 8
-"""From this level on, the table of conflicts protects a database that writes outside its volumes."""
+"""From this level on, the operation conflict table protects a database that writes outside its volumes."""
 SELECTED_FILES = 7
 """From this level on, backups can include host paths, and exclude files by patterns."""
 CORRECTED_TIMES = 7
-"""From this level on, the timestamps that a wrong clock has dated in the future can be corrected."""
+"""From this level on, future timestamps written by a wrong clock can be corrected."""
 SAFE_RESTARTS = 7
-"""From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
+"""From this level on, moves do not stop a replica that is initializing its data.
+
+Such replicas also keep their hostname.
+"""
 STANDARD_TERMS = 7
-"""Refusals and stored alerts have the wording of `STANDARD` in consensus/apply/wording.py."""
+"""From this level on, refusals and stored alerts use the `STANDARD` wording in consensus/apply/wording.py."""
 ANNOUNCED_SERVERS = 7
-"""A node ends a WAL stream's confirmation before it starts another server, so placing one need not."""
+"""From this level on, a node ends a WAL stream's confirmation before starting another database server.
+
+So placing a server no longer has to end it.
+"""
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
 IGNORED_FILES = 8
-"""A stack's pipeline records the file that its runs ignore, because it is for another build method."""
+"""From this level on, a stack's pipeline records a file that it ignores as meant for another build method."""
 RECORDED_DATA_IMAGES = 8
-"""When an added database's server is deleted, its volume records the image that the data needs."""
+"""From this level on, deleting an added database's server records on its volume which image the data needs."""
 STORED_SOURCES = 8
-"""Each deploy stores the stack's source and its rendered specs, and the settings no longer record hidden values."""
+"""From this level on, each deploy stores the stack's source and its rendered specs.
+
+The settings no longer record hidden values.
+"""
 ADOPTED_PROJECTS = 8
-"""A stack records the compose project that it has adopted, whose return raises an alert."""
+"""From this level on, a stack records the Compose project that it took over, and alerts if that returns."""
 PREMISES = 8
-"""An entry names the rows from which its command was derived, and is refused if one has changed."""
+"""From this level on, an entry lists the rows that its command was derived from, as preconditions.
+
+The entry is refused if one of those rows has changed.
+"""
 DATABASE_VARIABLES = 8
-"""A variable in a stack's settings can name others, and can replace the URL of an added database."""
+"""From this level on, a stack variable can reference other variables, and replace an added database's URL."""
 DATABASE_PASSWORDS = 8
-"""The clients of an added database get a new password after its server, and no rollback returns to an older one."""
+"""From this level on, an added database's new password reaches its server before its clients.
+
+A rollback never returns to an older password.
+"""
 ONE_VARIABLE_STORE = 8
-"""The settings of a git stack have all its variables, and the fields of its pipeline only show them."""
+"""From this level on, a Git stack's settings hold all its variables; its pipeline's fields only show them."""
 FIELD_SETTINGS = 8
-"""A stack's settings can have any field of a service, and services that extend others. Older nodes would drop both."""
+"""From this level on, a stack's settings can set any service field, and define services that extend others.
+
+Older nodes would drop both.
+"""
 BUILD_SETTINGS = 8
-"""A stack's settings can say how it is built. Older nodes would drop that."""
+"""From this level on, a stack's settings can specify how it is built. Older nodes would drop that."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -675,9 +754,9 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     FinishHandover: 4,
     ReleaseJob: SCHEDULED_SERVICES,
 }
-"""Commands that were added after level 1. Those that only write a row have the level of its table instead."""
+"""The level of each command added after level 1. Commands that only write a row use their table's level."""
 ROWS_SINCE: Mapping[type[Struct], int] = {table.row: table.level for table in TABLES.values() if table.level > 1}
-"""The rows of tables that were added after level 1."""
+"""The level of each row type whose table was added after level 1."""
 _REPLICA = (
     "hostname",
     "extra_hosts",
@@ -899,7 +978,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},
     (Cluster, "ca_rotation"): 5,
 }
-"""Fields, by struct and name, that were added after level 1. A command needs their level only if it sets them."""
+"""The level of each (struct, field) added after level 1. A command needs it only if it sets the field."""
 TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {
     (HealthCheck, "command"): (list, 3),
     (HttpProbe, "port"): (str, 3),
@@ -908,7 +987,7 @@ TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {
     (ServicePort, "target_port"): (str, 3),
     (Placement, "waits_for"): (AwaitsDevice | AwaitsMove, 4),
 }
-"""Fields, by struct and name, that may have values of another type since a later level than that of the field."""
+"""For each (struct, field) that later came to accept another type: that type, and the level that it needs."""
 ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DATA_LEFT_BEHIND: 4,
     AlertKind.PART_FAILED: 4,
@@ -963,7 +1042,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.TARGET_SHARED: 6,
     AlertKind.OPERATION_WAITS: OPERATIONS,
 }
-"""Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
+"""The level of each alert kind added after level 3. Below that level, the kind appears only in the alert's id."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},
     (Volume, "type"): {"folder": 5},
@@ -974,22 +1053,22 @@ VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Silence, "kind"): ALERT_KINDS_SINCE,
     (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4, "no_memory_limits": 4, "unreachable": 7},
 }
-"""Values of fields that older versions do not know."""
+"""For each (struct, field), the values that older versions do not know, and the level of each."""
 ITEMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]] = {
     (kind, "devices"): (is_cdi_name, 4) for kind in (AppSpec, JobSpec, SideContainer)
 }
-"""Lists that may have items of a form that older versions refuse, each with the test for this form."""
+"""For list fields with a newer item syntax: a predicate that detects such an item, and its level."""
 FORMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]] = dict.fromkeys(
     (*((kind, "schedule") for kind in (BackupSpec, JobSpec, PipelineTriggers)), (BackupSpec, "verify_schedule")),
     (has_added_form, 5),
 )
-"""Texts that may have a form which older versions cannot read, each with the test for this form."""
+"""For text fields with a newer syntax: a predicate that detects it, and its level."""
 
 
 def compute_level(command: Struct, origin: Origin | None = None) -> int:
     """Return the level that a cluster needs to apply `command`.
 
-    Founding a cluster needs none, because it sets the level.
+    Bootstrapping a cluster needs only level 1, because it sets the level.
     """
     if isinstance(command, FoundCluster):
         return 1
@@ -1020,7 +1099,7 @@ def _compute_value_level(value: Any) -> int:
 
 
 def _compute_field_level(field: tuple[type[Struct], str], value: Any) -> int:
-    """Return the level that a field needs to have `value`, whatever the structs inside the value need."""
+    """Return the level needed for a field to hold `value`, ignoring any structs inside the value."""
     level = FIELDS_SINCE.get(field, 1)
     if field in TYPES_SINCE and isinstance(value, TYPES_SINCE[field][0]):
         level = max(level, TYPES_SINCE[field][1])
@@ -1035,10 +1114,11 @@ def _compute_field_level(field: tuple[type[Struct], str], value: Any) -> int:
 
 @cache
 def _describe_struct(kind: type[Struct]) -> tuple[int, list[tuple[str, Any, bool]]]:
-    """Return the first level of `kind`, and its fields that are new, are references to rows, or whose values can
-    contain new structs, fields or references. Each has its name, its default, and whether it is a reference.
+    """Return the level that introduced `kind`, and the fields that can raise a command's level.
 
-    Other fields are skipped, because batches have hundreds of reports or placements.
+    Those are fields that are new, reference rows, or can contain new structs, fields or references. Each is returned as
+    (name, default, is_reference). Other fields are skipped for speed, because batches have hundreds of reports or
+    placements.
     """
     newer = {*FIELDS_SINCE, *TYPES_SINCE, *VALUES_SINCE, *ITEMS_SINCE, *FORMS_SINCE}
     kinds = frozenset((*COMMANDS_SINCE, *ROWS_SINCE, *(owner for owner, _ in newer)))
@@ -1054,5 +1134,5 @@ def _describe_struct(kind: type[Struct]) -> tuple[int, list[tuple[str, Any, bool
 
 
 def describe_unknown_level(level: int, what: str) -> str:
-    """Return the message for `what`, if it needs a higher level than this version supports."""
+    """Return the error message saying that `what` needs a higher level than this version supports."""
     return f"{what} needs feature level {level}, and this version knows {LEVEL}: upgrade this node"

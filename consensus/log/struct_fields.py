@@ -1,4 +1,4 @@
-"""The fields of structs, and the structs that their values can contain."""
+"""Reflection helpers for msgspec structs: their fields, and the struct types that those can contain."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from consensus.model.namespace import Reference
 
 
 class Field(Struct, frozen=True):
-    """A field of a struct.
+    """Metadata of one struct field.
 
     Attributes:
-        default: for a field without one, a marker that equals no value.
-        is_reference: whether it is a name that may have a namespace: ``shop/web``.
-        structs: those that its type names.
+        default: the default value or, if there is none, a sentinel that equals no value.
+        is_reference: whether the field holds a name that may include a namespace, such as ``shop/web``.
+        structs: the struct types that appear in the field's annotation.
     """
 
     name: str
@@ -30,8 +30,10 @@ class Field(Struct, frozen=True):
 
 @cache
 def list_fields(kind: type[Struct]) -> list[Field]:
-    """List the fields of a Struct. msgspec.inspect would examine the fields of inner structs, too, which takes 14 ms
-    for the spec of an app."""
+    """List the fields of a struct, without recursing.
+
+    msgspec.inspect would examine nested structs too, which takes 14 ms for an app's spec.
+    """
     return [
         Field(
             name=field.name,
@@ -50,7 +52,7 @@ def _is_reference(annotation: Any) -> bool:
 
 
 def find_structs(annotation: Any) -> Iterator[type[Struct]]:
-    """Yield the structs that an annotation names, but not those in their fields."""
+    """Yield the struct types in an annotation, without descending into their fields."""
     if isinstance(annotation, type) and issubclass(annotation, Struct):
         yield annotation
     for part in get_args(annotation):
@@ -58,15 +60,15 @@ def find_structs(annotation: Any) -> Iterator[type[Struct]]:
 
 
 def may_contain(structs: Iterable[type[Struct]], is_wanted: Callable[[type[Struct]], bool]) -> bool:
-    """Return whether one of `structs` is wanted, or a struct in their fields, at any depth.
+    """Return whether `is_wanted` holds for any of `structs` or any struct nested in them.
 
-    It stops at the first one: a batch may contain the structs of all commands, which take long to examine.
+    Stops at the first match, because a batch can contain every command type, and examining them all is slow.
     """
     return any(map(is_wanted, walk_structs(structs)))
 
 
 def walk_structs(structs: Iterable[type[Struct]]) -> Iterator[type[Struct]]:
-    """Yield each of `structs` and of the structs in their fields, at any depth, once."""
+    """Yield each of `structs`, and each struct type nested in them at any depth, exactly once."""
     waiting = list(structs)
     known = set(waiting)
     while waiting:

@@ -1,4 +1,4 @@
-"""Custom roles, and groups that give their members roles."""
+"""Custom roles with their permissions, and user groups that grant roles to their members."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ ANY = "*"
 
 
 class Permission(Struct, frozen=True, forbid_unknown_fields=True):
-    """Allows `verb` on `resource` within `scope`, which is ``*``, ``namespace/<name>`` or ``tenant/<id>``."""
+    """Permission to perform `verb` on `resource` within `scope`: ``*``, ``namespace/<name>`` or ``tenant/<id>``."""
 
     verb: str
     resource: str
@@ -16,7 +16,7 @@ class Permission(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class OwnRole(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A custom role. The built-in ones are in `consensus.model.user.Role`."""
+    """A custom role. The built-in roles are in `consensus.model.user.Role`."""
 
     name: str
     permissions: list[Permission]

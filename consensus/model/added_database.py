@@ -1,4 +1,7 @@
-"""The names by which the server, the data and the password of a stack's added database are recognized."""
+"""Naming conventions that identify the server, data volume and password of a stack's add-on database.
+
+An add-on ("added") database is one that the user adds through a stack's settings, not through its files.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 
 IMAGE_LABEL = "hivemind.database-image"
-"""The label of the volume after its server was deleted. Its value is the image that has last opened the data."""
+"""The label that a data volume gets when its server is deleted. Its value is the image that last opened the data."""
 SET_PASSWORD = "hivemind-set-password"
-"""The name (``$0``) of the shell script that gives a starting server the password in its secret."""
+"""The name (``$0``) of the shell script that sets a starting server's password from its secret."""
 
 
 def name_volume(database: str) -> str:
@@ -20,7 +23,7 @@ def name_password(database: str) -> str:
 
 
 def find_added_volume(spec: AppSpec) -> str | None:
-    """Return the data volume, as the spec names it, if the spec is that of an added database; else None."""
+    """Return the name of the data volume if `spec` is an add-on database's, and otherwise None."""
     name = short(spec.name)
     if all(short(mount.name) != name_password(name) for mount in spec.secrets):
         return None
@@ -28,9 +31,9 @@ def find_added_volume(spec: AppSpec) -> str | None:
 
 
 def applies_password(spec: AppSpec) -> bool:
-    """Return whether the spec is that of an added database that takes its secret's password at each start.
+    """Return whether `spec` is an add-on database that sets its password from its secret at each start.
 
-    PostgreSQL and MariaDB servers that version 0.7.0 has added keep the password of their first start.
+    PostgreSQL and MariaDB servers that were added by version 0.7.0 keep the password from their first start.
     """
     check = None if spec.startup_check is None else spec.startup_check.command
     words = {*(spec.entrypoint or ()), *(spec.args or ()), *(check if isinstance(check, list) else ())}

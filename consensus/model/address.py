@@ -1,4 +1,4 @@
-"""Floating addresses: IP addresses that one node at a time holds, and that move to another when it fails."""
+"""Floating addresses: IP addresses that one node holds at a time, and that move to another node if it fails."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from collections.abc import Iterator
 from msgspec import Struct, field
 
 MOST_ROUTER_ID = 255
-"""VRRP tells the addresses of a LAN apart by one byte."""
+"""The highest VRRP router id. VRRP distinguishes the addresses on a LAN by a single byte."""
 PROVIDER_TYPES = ("aws", "digitalocean", "hetzner")
-"""The clouds whose floating addresses the leader moves."""
+"""The cloud providers at which the leader can move floating addresses."""
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}")
 
 
 class FloatingAddress(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An address at which domains, published ports and the API answer for as long as one of its candidates runs.
+    """A floating IP address, which serves domains, published ports and the API while any eligible node is up.
 
-    On a LAN the nodes choose the holder among themselves, so the state does not know it.
+    On a LAN, the nodes elect the holder among themselves, so the cluster state does not know the current holder.
 
     Attributes:
-        address: as `parse_address` returns it.
-        node_selector: the labels that a holder needs.
-        interface: where the holder has the address; by default the interface whose subnet contains it.
-        provider: the cloud provider that routes the address; None on a LAN.
-        router_id: the address's number in VRRP, which `apply` chooses.
-        assigned_to: the node at which the provider was last seen to have the address.
+        address: the IP address, in the canonical form of `parse_address`.
+        node_selector: the labels that a node needs in order to hold the address.
+        interface: the network interface for the address. Defaults to the interface whose subnet contains it.
+        provider: the cloud provider that routes the address, or None on a LAN.
+        router_id: the address's VRRP router id, which `apply` chooses.
+        assigned_to: the node to which the provider was last seen routing the address.
         wanted_at: the node to which the leader is moving the address at the provider.
-        announced_at: the node that the last event named as the holder on a LAN. It may hold it no longer.
-        suspended: whether the row comes from the backup of another cluster, which may still use the address. No node
-            holds it until it is created again.
-        created_at_s: in Unix seconds.
+        announced_at: the node that the last event named as the holder on a LAN. It may no longer hold the address.
+        suspended: whether the row was restored from the backup of another cluster, which may still use the address. No
+            node holds the address until it is created again.
+        created_at_s: the creation time, in Unix seconds.
     """
 
     address: str
@@ -51,7 +51,7 @@ class FloatingAddress(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return ":" in self.address
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield the validation errors that the types cannot catch, as (field, message)."""
         try:
             if (canonical := parse_address(self.address)) != self.address:
                 yield "address", f"expected it in the form {canonical}"
@@ -62,7 +62,7 @@ class FloatingAddress(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def parse_address(text: str) -> str:
-    """Return the canonical form of an address that a machine can have. Raises ValueError with what was expected."""
+    """Return the canonical form of an IP address. Raises ValueError if a machine cannot use it as its own."""
     expected = "expected an IP address such as 192.168.1.50 or 2001:db8::50"
     if "/" in text or "%" in text:
         raise ValueError(f"{expected}, without a prefix length or a zone")

@@ -1,7 +1,7 @@
-"""The adoption of a Docker Compose project by the first deploy of a stack.
+"""The state of an adoption, in which a stack's first deploy takes over a running Docker Compose project.
 
 The deploy is queued while the project's node copies the data and stops the containers. Each stage is recorded before
-the node acts on it, so after a crash the record says which of the two versions may run.
+the node acts on it, so that after a crash the record says whether the project or the stack may run.
 """
 
 from __future__ import annotations
@@ -12,11 +12,13 @@ from msgspec import Struct
 
 
 class AdoptionStage(enum.StrEnum):
-    """The stage of an adoption, or its result.
+    """The current stage or the result of an adoption.
 
-    `copying`: the project runs while its data is copied. `stopping`: it is stopped, and the last changes are copied.
-    `starting`: the stack starts, without its ports and domains. `switched`: the stack has them, and the project stays
-    stopped. `reverted`: the adoption has failed or was cancelled, and the project is as it was before.
+    - `copying`: the project keeps running while its data is copied.
+    - `stopping`: the project is stopped, and the last changes are copied.
+    - `starting`: the stack starts, without its ports and domains.
+    - `switched`: the stack has its ports and domains, and the project stays stopped.
+    - `reverted`: the adoption failed or was cancelled, and the project is as it was before.
     """
 
     COPYING = "copying"
@@ -27,7 +29,7 @@ class AdoptionStage(enum.StrEnum):
 
 
 class AdoptedContainer(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A container of the project, as it was before the adoption. `restart_policy` is as in ``docker run --restart``."""
+    """A container of the project as it was before the adoption. `restart_policy` is as in ``docker run --restart``."""
 
     engine_id: str
     name: str
@@ -36,7 +38,10 @@ class AdoptedContainer(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AnonymousOwner(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The replica that gets an anonymous volume. `app` is a bare name, and `container` as in `AnonymousMount`."""
+    """The replica that receives an adopted anonymous volume.
+
+    `app` is an unqualified name, and `container` is as in `AnonymousMount`.
+    """
 
     app: str
     slot: int
@@ -45,12 +50,12 @@ class AnonymousOwner(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AdoptedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A volume of the stack, by its bare name, and the directory of the node that is copied into it.
+    """A volume of the stack, by unqualified name, and the directory on the node that is copied into it.
 
     Attributes:
-        docker_volume: the name of the volume that has `directory`; "" for a folder of the project.
-        parts: the relative paths that are copied; empty for the whole directory.
-        engine_name: the new copy, which the cluster names when the deploy begins.
+        docker_volume: the name of the Docker volume at `directory`, or "" for a folder of the project.
+        parts: the relative paths to copy. Empty for the whole directory.
+        engine_name: the container engine's name for the new copy, which the cluster chooses when the deploy begins.
     """
 
     name: str
@@ -62,7 +67,10 @@ class AdoptedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AdoptedHostname(Struct, frozen=True, kw_only=True):
-    """The hostname of the container that a replica replaces, to which its data may be tied. `app` is a bare name."""
+    """The hostname of the container that a replica replaces. It is kept because the data may depend on it.
+
+    `app` is an unqualified name.
+    """
 
     app: str
     slot: int
@@ -70,11 +78,12 @@ class AdoptedHostname(Struct, frozen=True, kw_only=True):
 
 
 class AdoptedProject(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a stack remembers of the compose project that it replaces.
+    """The information that a stack keeps about the Compose project that it replaced.
 
     Attributes:
         namesakes: the directories of unrelated projects with the same name.
-        aliases: by app, the generated names of the project's containers, such as ``shop-web-1``. Deploys keep them.
+        aliases: the generated names of the project's containers, such as ``shop-web-1``, by app. Later deploys keep
+            them.
     """
 
     name: str
@@ -84,7 +93,11 @@ class AdoptedProject(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`copied_bytes` of about `total_bytes` are copied. Without `project`, that has the name of the stack."""
+    """The progress of one adoption.
+
+    `copied_bytes` of approximately `total_bytes` have been copied. If `project` is None, the project has the same name
+    as the stack.
+    """
 
     node_id: str
     stage: AdoptionStage = AdoptionStage.COPYING
@@ -101,5 +114,5 @@ class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_copying(self) -> bool:
-        """Whether the new copies are incomplete. Only this row has a record of them then."""
+        """Whether the new volume copies are still incomplete. Until then, only this row records them."""
         return self.stage in (AdoptionStage.COPYING, AdoptionStage.STOPPING)

@@ -1,4 +1,6 @@
-"""Node affinity: ``role=frontend, node.arch != arm64, zone in (a, b), disk notin (hdd)``. All terms must match.
+"""Parses and evaluates node affinity expressions.
+
+An example is ``role=frontend, node.arch != arm64, zone in (a, b), disk notin (hdd)``. All terms must match.
 
 Keys are labels of the node, or the built-in `node.id` and `node.arch`. A missing label differs from every value.
 """
@@ -21,7 +23,7 @@ _WORD = re.compile(r"[^\s,]+")
 
 
 class Term(Struct, frozen=True):
-    """Matches if the label `key` has one of `values`, or with `negated`, none of them."""
+    """One term of an affinity. It matches if the label `key` has one of `values` or, if `negated`, none of them."""
 
     key: str
     values: frozenset[str]
@@ -32,10 +34,10 @@ class Term(Struct, frozen=True):
 
 
 def parse_affinity(text: str) -> tuple[Term, ...]:
-    """The terms of `text`.
+    """Parse an affinity expression into its terms.
 
     Raises:
-        ValueError: `text` is not an affinity. The message is for the user.
+        ValueError: `text` is not a valid affinity. The message is written for the user.
     """
     return tuple(_parse_term(part) for part in _TERMS.split(text) if part.strip())
 
@@ -52,12 +54,12 @@ def _parse_term(text: str) -> Term:
 
 
 def affinity_labels(node: Node) -> dict[str, str]:
-    """The labels that terms are matched against, including the built-in ones."""
+    """Return the node's labels that terms are matched against, including the built-in ones."""
     return {**node.all_labels, "node.id": node.id, "node.arch": node.facts.architecture}
 
 
 def with_values(text: str, change: Mapping[str, Callable[[str], str]]) -> str:
-    """`text` with the functions in `change` applied to the values of their keys. All other text is preserved."""
+    """Return `text` with each function in `change` applied to the values of its key. All other text is preserved."""
 
     def changed(part: str) -> str:
         match = _COMPARISON.fullmatch(part)

@@ -1,4 +1,4 @@
-"""Alerts: problems that users should know of."""
+"""Alerts: records of problems in the cluster that users should know about."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ class Severity(enum.StrEnum):
 
 
 class AlertKind(enum.StrEnum):
-    """Kinds of alerts. Most kinds have one alert for each subject: an app, a node or a backup schedule.
+    """The kinds of alerts. Most kinds have one alert per subject, such as an app, a node or a backup schedule.
 
-    The id of an alert consists of both: `mass-node-loss`, `app-failing.web`, `node-lost.node-3`.
+    An alert's id consists of its kind and its subject: `mass-node-loss`, `app-failing.web`, `node-lost.node-3`.
     """
 
     MASS_NODE_LOSS = "mass-node-loss"
@@ -91,14 +91,14 @@ class AlertKind(enum.StrEnum):
     DATA_OUTSIDE_VOLUME = "data-outside-volume"
 
     def id_of(self, subject: str = "") -> str:
-        """The id of the alert. It has no slash, so that it fits in a URL's path."""
+        """Return the id of this kind's alert about `subject`. It contains no slash, so that it fits in a URL path."""
         return f"{self}.{word(subject)}" if subject else self.value
 
 
 class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A problem that users should know of.
+    """A problem that users should know about.
 
-    `subject` is the name of an app, a node or a backup schedule. Alerts from before feature level 3 lack `kind` and
+    `subject` is the name of an app, a node or a backup schedule. Alerts from before feature level 3 have no `kind` or
     `subject`.
     """
 
@@ -114,7 +114,7 @@ class Alert(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def topic(self) -> tuple[AlertKind | None, str]:
-        """The kind and subject; for rows of older versions read from the id."""
+        """The alert's kind and subject. For rows from older versions, they are parsed from the id."""
         if self.kind is not None:
             return self.kind, self.subject
         kind, _, subject = self.id.partition(".")

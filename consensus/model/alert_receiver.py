@@ -1,4 +1,4 @@
-"""Who hears of alerts: receivers, and the silences that keep alerts from them."""
+"""Alert receivers, which are the destinations of alert notifications, and silences, which suppress them."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ _KINDS = ("webhook", "slack", "email", "alertmanager", "discord", "telegram", "n
 LEAST_HEARTBEAT_S = 10.0
 _MAIL_SERVER = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
 _MAIL_ADDRESS = re.compile(r"""([^@\s,<>()\[\]\\:;"]+|"[^@\s,<>\\"]+")@([^@\s,<>()\[\]\\:;"]+|\[[\w.:]+\])""")
-"""RFC 5322, without comments."""
+"""An email address according to RFC 5322, without comments."""
 
 
 class WebhookTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Gets a POST request with JSON in the format of Alertmanager's webhooks.
+    """A webhook that receives a POST request with JSON in Alertmanager's webhook format.
 
     Attributes:
-        secret: the secret with the login: `user:password`, a token, or a whole `Authorization` header. Without `url`,
-            its content is the URL.
+        secret: the name of the secret with the credentials: `user:password`, a token, or a whole `Authorization`
+            header. If `url` is empty, the secret contains the URL instead.
     """
 
     url: str = ""
@@ -36,18 +36,18 @@ class WebhookTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class SlackTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An incoming webhook of Slack or Mattermost. `secret`: the secret with its URL."""
+    """An incoming webhook of Slack or Mattermost. `secret` names the secret that contains its URL."""
 
     secret: SecretName
 
 
 class OAuth2Client(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An application that logs in to a mail server with an access token of OAuth 2, as Microsoft 365 requires.
+    """An OAuth 2 application that logs in to a mail server with an access token, as Microsoft 365 requires.
 
     Attributes:
-        token_url: where the token comes from, such as ``https://login.microsoftonline.com/TENANT/oauth2/v2.0/token``.
-        scope: the scopes of the token, separated by spaces, such as ``https://outlook.office365.com/.default``.
-        user: the mailbox to log in to, by default that of `from`.
+        token_url: the token endpoint, such as ``https://login.microsoftonline.com/TENANT/oauth2/v2.0/token``.
+        scope: the token's scopes, separated by spaces, such as ``https://outlook.office365.com/.default``.
+        user: the mailbox to log in to. Defaults to the `from` address.
     """
 
     token_url: Annotated[str, Meta(max_length=2048)]
@@ -65,13 +65,13 @@ class OAuth2Client(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 class EmailTarget(
     Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, rename={"sender": "from"}
 ):
-    """The mail server and the addresses to which alerts are sent.
+    """The mail server and the email addresses to which alerts are sent.
 
     Attributes:
-        server: the SMTP server, ``HOST`` or ``HOST:PORT``. The port is 587 by default, and 465 with `tls: tls`.
+        server: the SMTP server, as ``HOST`` or ``HOST:PORT``. The port defaults to 587, or to 465 with `tls: tls`.
         tls: ``starttls`` encrypts after the greeting, ``tls`` from the start, and ``off`` not at all.
-        secret: the secret with the login: `user:password`, or with `oauth2` the client secret.
-        oauth2: the application that logs in with a token (XOAUTH2), in place of a user with a password.
+        secret: the name of the secret with the credentials: `user:password` or, with `oauth2`, the client secret.
+        oauth2: the application that logs in with a token (XOAUTH2), instead of a user with a password.
     """
 
     to: Annotated[list[str], Meta(min_length=1, max_length=50)]
@@ -117,8 +117,8 @@ class AlertmanagerTarget(Struct, frozen=True, kw_only=True, forbid_unknown_field
     """An Alertmanager to which alerts are sent.
 
     Attributes:
-        url: such as ``http://alertmanager:9093``.
-        secret: the secret with the login, as for a webhook.
+        url: its base URL, such as ``http://alertmanager:9093``.
+        secret: the name of the secret with the credentials, as for a webhook.
     """
 
     url: str
@@ -126,18 +126,18 @@ class AlertmanagerTarget(Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class DiscordTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A webhook of a channel of Discord. `secret`: the secret with its URL."""
+    """The webhook of a Discord channel. `secret` names the secret that contains its URL."""
 
     secret: SecretName
 
 
 class TelegramTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A chat of Telegram, to which a bot writes.
+    """A Telegram chat to which a bot posts alerts.
 
     Attributes:
-        secret: the secret with the bot's token.
-        chat_id: the number of the chat, or ``@name`` of a channel.
-        url: of the Bot API, for a server of your own.
+        secret: the name of the secret with the bot's token.
+        chat_id: the chat's numeric id, or a channel's ``@name``.
+        url: the URL of the Bot API, for a self-hosted server.
     """
 
     secret: SecretName
@@ -146,12 +146,13 @@ class TelegramTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class NtfyTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A topic of ntfy.
+    """An ntfy topic to which alerts are published.
 
     Attributes:
-        topic: whoever knows the name of an unprotected topic can read it, and viewers see it here.
-        url: of the server, without the topic.
-        secret: the secret with the login: an access token, or `user:password`.
+        topic: the topic's name. Anyone who knows the name of an unprotected topic can read it, and viewers can see the
+            name here.
+        url: the server's URL, without the topic.
+        secret: the name of the secret with the credentials: an access token, or `user:password`.
     """
 
     topic: Annotated[str, Meta(pattern=r"^[-_A-Za-z0-9]{1,64}$")]
@@ -160,11 +161,11 @@ class NtfyTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
 
 
 class HeartbeatTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A monitor outside, which gets a GET request while the cluster has a leader, and alerts when those stop.
+    """An external dead man's switch: it gets GET requests while the cluster has a leader, and alerts if they stop.
 
     Attributes:
-        secret: the secret with the URL.
-        interval: between two requests.
+        secret: the name of the secret with the URL.
+        interval: the time between two requests.
     """
 
     secret: SecretName
@@ -178,11 +179,13 @@ class HeartbeatTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Gets the cluster's alerts, and their ends. Exactly one of the fields from `webhook` on is set.
+    """A destination that is notified when alerts are raised and resolved.
+
+    Exactly one of the target fields, from `webhook` to `heartbeat`, must be set.
 
     Attributes:
         min_severity: less severe alerts are not sent.
-        namespaces: only alerts about apps and other objects in these namespaces. Empty: all alerts.
+        namespaces: limits the alerts to apps and other objects in these namespaces. Empty means all alerts.
     """
 
     name: Name
@@ -199,19 +202,19 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def kind(self) -> str:
-        """The name of the field that is set."""
+        """The name of the target field that is set."""
         return next((name for name in _KINDS if getattr(self, name) is not None), "")
 
     @property
     def secret(self) -> str:
-        """The name of its secret; "" if it has none."""
+        """The name of the target's secret, or "" if it has none."""
         return str(getattr(self, self.kind).secret) if self.kind else ""
 
     def wants(self, severity: Severity) -> bool:
         return _RANKS.index(severity) >= _RANKS.index(self.min_severity)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         kinds = {name: getattr(self, name) for name in _KINDS}
         given = [name for name, kind in kinds.items() if kind is not None]
         if len(given) != 1:
@@ -235,12 +238,12 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Silence(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Receivers hear of no new alerts of this kind, or about this subject, until a time.
+    """Suppresses notifications about new alerts of a kind, or about a subject, until a given time.
 
     Attributes:
-        kind: such as ``node-lost``. Without it, alerts of all kinds.
-        subject: the name of an app, a node or a backup schedule. Without it, all of them.
-        until: a day, through which the silence holds, or a time.
+        kind: an alert kind, such as ``node-lost``. If unset, all kinds match.
+        subject: the name of an app, a node or a backup schedule. If unset, all subjects match.
+        until: a time, or a day through the end of which the silence lasts.
     """
 
     name: Name
@@ -254,7 +257,7 @@ class Silence(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
         return self.kind in (None, kind) and self.subject in ("", subject) and now_s < parse_deadline(self.until)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         if self.kind is None and not self.subject:
             yield "", "expected kind, subject or both, got none"
         try:
@@ -265,7 +268,7 @@ class Silence(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
 
 
 class SentAlert(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An alert that a receiver has got, and whose end it has not."""
+    """An alert that a receiver was notified of, and whose resolution it has not been notified of yet."""
 
     id: str
     receiver: str
@@ -277,5 +280,5 @@ def sent_id(receiver: str, alert_id: str) -> str:
 
 
 def is_url(text: str) -> bool:
-    """Whether `text` is a URL without a login."""
+    """Return whether `text` is a URL without embedded credentials."""
     return re.fullmatch(URL_PATTERN, text) is not None

@@ -1,4 +1,4 @@
-"""The short title of each kind of alert, which stands before its cause and its next step."""
+"""The short title of each kind of alert, which is shown before the alert's cause and advice."""
 
 from __future__ import annotations
 
@@ -77,12 +77,12 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.OPERATION_WAITS: "An operation on {subject} is still waiting",
     AlertKind.TARGET_SHARED: "Another cluster is writing to the backups of {resource}",
 }
-"""`subject` is that of the alert, and `resource` the name of its resource, without the kind."""
+"""Title templates. `subject` is the alert's subject, and `resource` is its resource's name without the type."""
 _WITHOUT_KIND = "Notice"
 
 
 def make_title(alert: Alert) -> str:
-    """Return a few words such as ``Backup of shop/pgdata failed``."""
+    """Return the alert's short title, such as ``Backup of shop/pgdata failed``."""
     kind, subject = alert.topic
     if kind is None:
         return _WITHOUT_KIND

@@ -1,8 +1,8 @@
-"""Anonymous volumes: the data that a replica has at a path for which its spec names no volume.
+"""Anonymous volumes: storage for data that a replica has at a path for which its spec names no volume.
 
 The path is a `VOLUME` of the image, or one of the spec's `anonymous_volumes`. The data is in an ordinary local volume
-with a generated name, so it is listed, backed up, moved and deleted like any other. The rows here say which replica
-mounts which of these volumes.
+with a generated name, so it is listed, backed up, moved and deleted like any other. The rows in this module record
+which replica mounts which of these volumes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,9 @@ APP_LABEL, PATH_LABEL = "hivemind.anonymous.app", "hivemind.anonymous.path"
 
 
 class AnonymousMount(Struct, frozen=True):
-    """A volume at `path` of a container. `container` names a sidecar or init container; "" is the main one."""
+    """An anonymous volume mounted at `path`. `container` names a sidecar or init container, or is "" for the main
+    one.
+    """
 
     container: str
     path: str
@@ -37,12 +39,12 @@ class AnonymousMount(Struct, frozen=True):
 
 
 class SlotVolumes(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The anonymous volumes that the replicas of one slot pass on to each other.
+    """The anonymous volumes that successive replicas in one slot inherit from each other.
 
     Attributes:
         since_s: when the first replica with such a volume was created. A scale-down keeps the oldest slots.
-        used: the volumes that the latest replica mounts. They decide on which node its successor runs.
-        unused: the volumes at paths that only earlier images or specs had. A rollback finds them again.
+        used: the volumes that the latest replica mounts. They determine the node on which its successor runs.
+        unused: the volumes at paths that only earlier images or specs had. A rollback mounts them again.
     """
 
     since_s: float
@@ -54,8 +56,8 @@ class AppVolumes(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The anonymous volumes of an app. The row is deleted with the app; the volumes are not.
 
     Attributes:
-        slots: by `slot_key`.
-        left_behind: volumes whose slot has continued with a new volume, because their node was lost.
+        slots: each slot's volumes, by `slot_key`.
+        left_behind: volumes that were abandoned because their node was lost. Their slots continued with new volumes.
     """
 
     app: str
@@ -71,12 +73,13 @@ class TaskVolumes(Struct, frozen=True):
 
 
 class VolumeAdoption(Struct, frozen=True):
-    """The data of `volume` is still in the engine's volume `source` on `node_id`, which the cluster did not create.
+    """A pending copy of data into `volume` from `source`, an engine volume that the cluster did not create.
 
-    Containers of versions before feature level 4 have such volumes. The node copies the data when the container is
-    gone, and then deletes this row. Until then, no new container mounts `volume`.
+    Containers from versions before feature level 4 have such volumes. The node `node_id` copies the data once the
+    container is gone, and then deletes this row. Until then, no new container mounts `volume`.
 
-    `line` is that of the volume's empty `LiveCopy`. If it has changed, a user has given the volume other data.
+    `line` is the data lineage of the volume's empty `LiveCopy`. If that has changed, a user has given the volume other
+    data.
     """
 
     volume: str
@@ -86,31 +89,37 @@ class VolumeAdoption(Struct, frozen=True):
 
 
 def slot_key(task: Task) -> str:
-    """The key of the task's data: its slot, or in a global app its node, because nodes take over each other's slots."""
+    """Return the key under which a task's anonymous volumes are stored.
+
+    This is its slot or, for a global app, its node, because nodes take over each other's slots.
+    """
     return f"@{task.bound_to}" if task.bound_to else str(task.slot)
 
 
 def containers_of(spec: AppSpec) -> dict[str, AppSpec | SideContainer]:
-    """The containers of a replica by their names in `AnonymousMount`."""
+    """Return a replica's containers, keyed by the names that `AnonymousMount` uses."""
     return {"": spec, **{side.name: side for side in spec.side_containers}}
 
 
 def keeps_image_volumes(spec: AppSpec) -> bool:
-    """Whether the `VOLUME` paths of the images get anonymous volumes.
+    """Return whether the images' `VOLUME` paths get anonymous volumes.
 
-    The pods of Helm releases that were installed before `image_volumes` existed are known by their label.
+    Pods of Helm releases never do. They are recognized by their label, since some predate `image_volumes`.
     """
     return spec.image_volumes == "keep" and RELEASE_LABEL not in spec.labels
 
 
 def anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = ()) -> list[str]:
-    """The sorted paths at which container `name` gets anonymous volumes, if its image has `image_paths` as `VOLUME`."""
+    """Return the sorted paths at which the container `name` gets anonymous volumes.
+
+    `image_paths` are the `VOLUME` paths of its image.
+    """
     container = containers_of(upgraded(spec)).get(name)
     return [] if container is None else container_paths(spec, container, image_paths)
 
 
 def container_paths(spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()) -> list[str]:
-    """As `anonymous_paths`, for a container of ``upgraded(spec)``. Loops over all containers use this."""
+    """Like `anonymous_paths`, for a container of ``upgraded(spec)``. Use this when looping over all containers."""
     paths = set(map(normal, container.anonymous_volumes))
     if keeps_image_volumes(spec):
         taken = {normal(path) for _, path in mount_paths(container)}
@@ -121,12 +130,12 @@ def container_paths(spec: AppSpec, container: AppSpec | SideContainer, image_pat
 
 
 def with_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> AppSpec:
-    """`spec` with `mounts` among the volumes of its containers."""
+    """Return `spec` with `mounts` added to the volumes of its containers."""
     return mounted(spec, "", mounts).with_sides(lambda side: mounted(side, side.name, mounts))
 
 
 def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
-    """The container `name` with its `mounts` as volumes with a single writer, instead of what it had at their paths."""
+    """Return the container `name` with its `mounts` added as single-writer volumes, replacing others at their paths."""
     own = {mount.path: mount.volume for mount in mounts if mount.container == name}
     if not own:
         return container
@@ -142,10 +151,10 @@ def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
 
 
 def upgraded(spec: AppSpec) -> AppSpec:
-    """The spec of a stack's service or of a Helm release's pod, as it is written since feature level 4.
+    """Convert the spec of a stack service or Helm pod to the format used since feature level 4.
 
-    Before, anonymous volumes were stored as scratch directories. A compose file has no other way to ask for an unnamed
-    scratch directory on disk.
+    Before that, anonymous volumes were stored as scratch directories. The conversion is safe because a compose file has
+    no other way to request an unnamed scratch directory on disk.
     """
     if RELEASE_LABEL in spec.labels:
         return replace(spec, image_volumes="discard")
@@ -166,7 +175,7 @@ def _upgraded(container: C) -> C:
 
 
 def downgraded(spec: AppSpec) -> AppSpec:
-    """The spec of a stack's service or a pod as a cluster below feature level 4 can store it."""
+    """Convert the spec of a stack service or pod to the format that a cluster below feature level 4 can store."""
     return _downgraded(replace(spec, image_volumes="keep")).with_sides(_downgraded)
 
 

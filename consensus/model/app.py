@@ -1,4 +1,4 @@
-"""Apps as the cluster stores them. Their specs, which users write, are in `app_spec`."""
+"""The stored state of apps. Their specs, which users write, are in `app_spec`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from consensus.model.domain_page import DomainPage
 
 
 class Revision(Struct, frozen=True):
-    """An entry of an app's history. `number` counts from 1, `revision` is the key of the spec, `reason` is one line."""
+    """An entry in an app's revision history.
+
+    `number` counts from 1, `revision` is the key of the stored spec, and `reason` is a single line.
+    """
 
     number: int
     revision: int
@@ -19,14 +22,15 @@ class Revision(Struct, frozen=True):
 
 
 def find_entry_index(revision: int) -> int:
-    """Return the log index at which a spec was stored. See `Draft.put_spec` for negative revisions."""
+    """Return the Raft log index at which a revision's spec was stored. See `Draft.put_spec` for negative revisions."""
     return revision if revision > 0 else -revision // 64
 
 
 class Standby(Struct, frozen=True):
-    """The second, complete set of replicas of a blue-green deployment, which gets no requests.
+    """The second, complete set of replicas in a blue-green deployment, which gets no requests.
 
-    Without `until_s` it is the new set, else the old one, which is kept until then (Unix seconds; 0 to remove it now).
+    If `until_s` is None, this is the new set. Otherwise it is the old set, which is kept until that time (Unix seconds;
+    0 means remove it now).
     """
 
     revision: int
@@ -35,11 +39,12 @@ class Standby(Struct, frozen=True):
 
 
 class StoppedApp(Struct, frozen=True, kw_only=True):
-    """An app that was stopped. It is a row of its own, because `App` may have no further field.
+    """The record of a stopped app. It is a separate row, because no more fields may be added to `App`.
 
     Attributes:
-        replicas: the number that a start brings back. A global app gets one on each node that fits instead.
-        by_spec: whether a new spec has asked for no replicas. The start of its stack then leaves the app as it is.
+        replicas: the replica count that a start restores. A global app instead gets one replica on each eligible node.
+        by_spec: whether the app was stopped by a new spec with zero replicas. Starting its stack then does not start
+            it.
     """
 
     app: str
@@ -48,9 +53,9 @@ class StoppedApp(Struct, frozen=True, kw_only=True):
 
 
 class ObservedPorts(Struct, frozen=True, kw_only=True):
-    """The TCP ports on which a serving replica of an app has listened last. Its successors wait for them.
+    """The TCP ports on which a serving replica of an app last listened. New replicas are expected to open them.
 
-    `declared` are those among them that the replica's spec named.
+    `declared` is the subset that the replica's spec named.
     """
 
     app: str
@@ -59,26 +64,30 @@ class ObservedPorts(Struct, frozen=True, kw_only=True):
 
 
 class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An app as the cluster stores it.
+    """The stored state of an app.
 
     Attributes:
-        spec: during a deployment the old spec, until the new one is promoted. `replicas` is the number wanted now.
+        spec: the current spec. During a deployment, it stays the old spec until the new one is promoted. Its `replicas`
+            is the currently desired count.
         revision: the log index at which `spec` was stored.
-        generation: grows with each change that needs new replicas, such as a restart. The leader replaces tasks of
-            older generations.
-        rollout: the id of the running deployment, or "".
+        generation: increases with each change that needs new replicas, such as a restart. The leader replaces the tasks
+            of older generations.
+        rollout: the id of the deployment in progress, or "".
         failed_rollout: the id of the last failed deployment, until another one completes or a user dismisses it.
-        history: the oldest entry first. The last one is the present revision.
+        history: the revisions, oldest first. The last entry is the current revision.
         places: the node of each slot of a global app.
-        autoscaled: when the app was last scaled by its CPU use.
-        architectures: the architecture of the image by revision, if a node found that it cannot run the image.
-        data_versions: the newest versions of the app's secrets and configs when it was last deployed, by resource, such
-            as ``secrets/db-password``. Only newer ones roll the app, so that a rollback to earlier ones lasts.
-        followed: the versions of the apps after which this one restarts, when its replicas last started.
-        confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
-            that trust its namespace.
-        pages: by domain. They are not in the spec, so that a deploy does not end a maintenance.
-        hostnames: by `slot_key`, those that Docker chose, in an adopted project or below feature level 7.
+        autoscaled: the last change made by the autoscaler.
+        architectures: the image's CPU architecture by revision, recorded when a node finds that it cannot run the
+            image.
+        data_versions: the newest versions of the app's secrets and configs at its last deploy, keyed by resource, such
+            as ``secrets/db-password``. Only newer versions trigger a rollout, so that a rollback to earlier ones is not
+            undone.
+        followed: the versions that the app's restart dependencies had when its replicas last started.
+        confined: whether the app was written by a user who is limited to some namespaces. The process engine then runs
+            it only on nodes that trust its namespace.
+        pages: the maintenance and error pages, by domain. They are not part of the spec, so that a deploy does not end
+            maintenance mode.
+        hostnames: the hostnames that Docker chose, in an adopted project or below feature level 7, by `slot_key`.
     """
 
     spec: AppSpec
@@ -108,17 +117,19 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def service_name(self) -> str:
-        """The app's own service, which has all ports that name no other one."""
+        """The name of the app's own service, which has all ports that do not name another service."""
         return self.spec.service or self.spec.name
 
     @property
     def service_names(self) -> tuple[str, ...]:
-        """The app's own service, followed by its aliases and the other services of its ports."""
+        """The name of the app's own service, followed by its aliases and the other services that its ports name."""
         others = filter(None, self.spec.ports_by_service) if self.spec.ports else ()
         return tuple(dict.fromkeys((self.service_name, *self.spec.aliases, *others)))
 
     def ports_in(self, service: str, spec: AppSpec) -> list[Port]:
-        """The ports in `service` of a replica with `spec`, which is that of any revision of the app."""
+        """Return the ports that a replica with `spec` contributes to `service`. `spec` may be any revision of the
+        app.
+        """
         if not spec.ports:
             return []
         by_service = spec.ports_by_service
@@ -128,7 +139,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return list(by_service.get(None, ()))
         ports = list(by_service.get(service, ()))
         if self.spec.has_alias(service):
-            # Only the own service publishes them.
+            # An alias gets the same ports, but only the app's own service publishes them.
             own = self.ports_in(self.service_name, spec)
             ports += [port.unpublished for port in own]
         return ports

@@ -1,4 +1,4 @@
-"""The specs of apps, as users write them."""
+"""The app spec, which is the user-written definition of a long-running app, and its validation."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from consensus.model.workload import PortNumber, WorkloadSpec
 
 MAX_REPLICAS = 100_000
 DRAIN_TIMEOUT_S = 1.0
-"""The default for apps with ports: longer than a commit takes to reach every node."""
+"""The default drain timeout for apps with ports. It is longer than a commit takes to reach every node."""
 RELEASE_LABEL = "hivemind.release"
 STACK_LABEL = "hivemind.stack"
-"""The label of the apps of a stack; its value is the stack's name."""
+"""The label on a stack's apps. Its value is the stack's name."""
 HOOK_LABEL = "hivemind.hook"
-"""The label of the objects that a hook of a Helm release created. They come and go, and deploys leave them alone."""
+"""The label on objects that a Helm hook created. They are temporary, and deploys leave them alone."""
 EndpointMode = Literal["vip", "dnsrr"]
 _NO_PORTS: frozenset[HostPort] = frozenset()
 _EVERYWHERE = ("",)
@@ -62,24 +62,24 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
 
     @property
     def number_in_service(self) -> int:
-        """The port of the service's virtual address."""
+        """The port number on the service's virtual address."""
         return self.service_port or self.container_port
 
     @property
     def published(self) -> PublishedPort | None:
-        """Where the nodes open the port; None if they do not."""
+        """The port and address at which the nodes publish this port, or None if it is not published."""
         if self.host_port is None:
             return None
         return PublishedPort(self.host_port, self.protocol, canonical(self.host_address))
 
     @property
     def unpublished(self) -> Port:
-        """The same port of the container and of its service, without a port of the nodes."""
+        """A copy of this port that is not published on the nodes."""
         return replace(self, host_port=None, host_address=None, mode="ingress")
 
 
 class VirtualPort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A port of a virtual service, as its clients know it.
+    """A port of a virtual service, as seen by its clients.
 
     Attributes:
         port: the port of the virtual address.
@@ -108,9 +108,9 @@ class VirtualService(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     includes_unready: bool = False
 
 
-# `dict` lets a spec keep what is derived from its ports and routes. It may have thousands, and is asked often.
+# `dict` lets a spec cache values derived from its ports and routes. It may have thousands, and is queried often.
 class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, dict=True):
-    """The body of ``POST /deploy``, stored and returned as it was given.
+    """The definition of an app. This is the body of ``POST /deploy``, which is stored and returned as given.
 
     Attributes:
         mode: ``global`` runs one replica on each eligible node, and `replicas` then counts those nodes.
@@ -171,11 +171,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def own_endpoint_mode(self) -> EndpointMode | None:
-        """`endpoint_mode`, or its default for the apps of stacks."""
+        """The effective `endpoint_mode`: the configured one, or else ``vip`` for the apps of stacks."""
         return self.endpoint_mode or ("vip" if STACK_LABEL in self.labels else None)
 
     def find_endpoint_mode(self, service: str) -> EndpointMode | None:
-        """Return the mode that the app asks for in `service`, which is one of its services."""
+        """Return the endpoint mode that the app requests for `service`, which must be one of its services."""
         virtual = self.find_virtual_service(service)
         if virtual is None:
             return self.own_endpoint_mode
@@ -189,17 +189,17 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return {service.name: service for service in self.virtual_services}
 
     def stable_name(self, slot: int) -> str | None:
-        """The host name of the replica in `slot`, the first of which is 0; None if the engine chooses it."""
+        """Return the stable hostname of the replica in `slot`, numbered from 0, or None if the engine chooses it."""
         return f"{short(self.name)}-{slot - 1}" if self.stable_names else None
 
     @property
     def is_checked(self) -> bool:
-        """Whether a check of the app's own decides when a replica begins to serve."""
+        """Whether the spec has a check that decides when a replica starts serving."""
         return self.serving_check is not None or self.startup_check is not None
 
     @property
     def serving_check(self) -> HealthCheck | None:
-        """The check of the app's own that decides which replicas get requests."""
+        """The spec's check that decides which replicas get requests, or None."""
         check = self.readiness_check or self.health_check
         return None if check is None or check.disable else check
 
@@ -208,17 +208,19 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return self.mode == "global"
 
     def sized(self, replicas: int) -> Self:
-        """The spec with `replicas`, or the nearest number that `autoscale` allows."""
+        """Return the spec with `replicas`, clamped to the range that `autoscale` allows."""
         return replace(self, replicas=replicas if self.autoscale is None else self.autoscale.within(replicas))
 
     @property
     def most_replicas(self) -> int:
-        """The highest number of replicas without another change of the spec."""
+        """The highest replica count that the app can reach without a change to its spec."""
         return self.replicas if self.autoscale is None else max(self.replicas, self.autoscale.max)
 
     @property
     def drain_timeout_s(self) -> float:
-        """The time in which every node learns that the replica is leaving, and running requests end."""
+        """The drain timeout in seconds: time for all nodes to learn that a replica is leaving, and for requests to
+        end.
+        """
         if self.drain_timeout is None:
             # Clients of a virtual address need no declared port. A replica with volumes would delay its successor.
             has_clients = self.ports or (self.own_endpoint_mode == "vip" and not self.volumes)
@@ -227,7 +229,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def least_available(self) -> int:
-        """How many replicas are enough for a while (`min_available`)."""
+        """The number of replicas that is temporarily sufficient, according to `min_available`."""
         if self.min_available is None:
             return self.replicas
         return min(self.replicas, amount(self.min_available, self.replicas, up=True))
@@ -253,7 +255,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @cached_property
     def ports_by_service(self) -> Mapping[str | None, Sequence[Port]]:
-        """The ports by the service that they name, in their order; None for those that name none."""
+        """The ports in order, grouped by the service that they name. Ports that name no service are under None."""
         ports: dict[str | None, list[Port]] = {}
         for port in self.ports:
             ports.setdefault(port.service or None, []).append(port)
@@ -272,7 +274,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @cached_property
     def host_ports(self) -> frozenset[HostPort]:
-        """The ports that must be free on the nodes of the replicas: those published at all addresses."""
+        """The ports that must be free on the replicas' nodes, which are those published on all addresses."""
         return frozenset(
             HostPort(port.host_port, port.protocol)
             for port in self.ports
@@ -281,24 +283,24 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @cached_property
     def has_host_mode(self) -> bool:
-        """Whether a port is published only on the nodes of the replicas."""
+        """Whether any port is published only on the nodes that run replicas."""
         return any(port.mode == "host" for port in self.ports)
 
     @cached_property
     def bound_ports(self) -> frozenset[HostPort]:
-        """The ports that each replica takes on its node, because it has the node's network."""
+        """The ports that each replica binds directly on its node, because it uses the host network."""
         if self.network_mode != "host":
             return _NO_PORTS
         return frozenset(HostPort(port.container_port, port.protocol) for port in self.ports)
 
     @cached_property
     def tcp_port_names(self) -> dict[str, int]:
-        """The container ports of TCP by their names."""
+        """The TCP container ports, by name."""
         return {port.name: port.container_port for port in self.ports if port.name and port.protocol == "tcp"}
 
     @cached_property
     def first_tcp_port(self) -> int | None:
-        """The container port of health checks that name no port."""
+        """The first TCP container port, which health checks use if they name no port."""
         return next((port.container_port for port in self.ports if port.protocol == "tcp"), None)
 
     @cached_property
@@ -307,12 +309,12 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @cached_property
     def route_keys(self) -> frozenset[tuple[str, str, bool]]:
-        """Domains with paths."""
+        """The keys of the routes, each of which identifies a domain and path."""
         return frozenset(route.key for route in self.routes)
 
     @cached_property
     def routed_ports(self) -> frozenset[int]:
-        """The container ports that get the requests of routes."""
+        """The container ports that receive requests from routes."""
         return frozenset(port for route in self.routes if (port := self.port_of(route)) is not None)
 
     @cached_property
@@ -325,7 +327,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         }
 
     def port_of(self, route: HttpRoute) -> int | None:
-        """The container port that gets the requests of `route`; None if it is a redirect."""
+        """Return the container port that receives the requests of `route`, or None if the route is a redirect."""
         if route.redirect is not None:
             return None
         return self.tcp_port_names[route.port] if isinstance(route.port, str) else route.port or self.first_tcp_port

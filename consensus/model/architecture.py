@@ -1,4 +1,4 @@
-"""CPU architectures: their names, and which machines can run which images."""
+"""Normalizes CPU architecture names, and decides which machines can run which images."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _ALSO_RUNS = {"amd64": ("386",), "arm64": ("arm",)}
 
 
 def architecture(name: str) -> str:
-    """The name that images use (GOARCH), such as ``amd64`` for ``x86_64``. Unknown names stay as they are."""
+    """Return the name that images use (GOARCH), such as ``amd64`` for ``x86_64``. Unknown names are kept."""
     given = name.strip().lower().partition("/")[0]
     return _NAMES.get(given, given)
 
@@ -34,9 +34,9 @@ def parse_architecture(platform: str) -> str:
 
 
 def runs(machine: str, emulated: Iterable[str], image: str) -> bool:
-    """Whether a machine can run images of an architecture, natively or with one of the `emulated` ones.
+    """Return whether a machine can run an image's architecture, natively or as one of the `emulated` ones.
 
-    True if the architecture of the machine or the image is unknown ("").
+    Return True if the machine's or the image's architecture is unknown ("").
     """
     own, wanted = architecture(machine), architecture(image)
     if not own or not wanted or own == wanted or wanted in _ALSO_RUNS.get(own, ()):

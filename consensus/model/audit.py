@@ -1,24 +1,25 @@
-"""The audit log: requests by users, and their outcomes."""
+"""The audit log: records of users' requests and their outcomes."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
 REMEMBERED = 10_000
-"""The number of records that are kept, which take about 3 MB of the state."""
+"""The number of audit records that are kept. They take about 3 MB of the state."""
 AUDIT_EXPORT = "audit"
 
 
 class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A request by a user.
+    """The audit data for one user request.
 
     Attributes:
-        outcome: ``done`` or an error code, which `message` explains.
-        key_id: the API key of the request, or ""; `key_name` is its name, which outlasts the key here.
-        login: how the user proved who they are, if not by a key: ``password``, ``totp`` or ``recovery-code`` (each with
-            the password), ``provider:NAME``, ``basic`` for a password in the request itself, or ``run:PIPELINE``.
-        session_id: the id of the login's token, or of the pipeline's run; "" if there is neither.
-        objects: what the request has written, or has tried to, such as ``create job shop/report``.
+        outcome: ``done``, or an error code that `message` explains.
+        key_id: the request's API key, or "". `key_name` is the key's name, which stays here after the key is deleted.
+        login: how the user authenticated, if not with an API key: ``password``, ``totp`` or ``recovery-code`` (the
+            latter two together with the password), ``provider:NAME``, ``basic`` for a password in the request itself,
+            or ``run:PIPELINE``.
+        session_id: the id of the login's token or of the pipeline run, or "" if there is neither.
+        objects: what the request wrote or tried to write, such as ``create job shop/report``.
     """
 
     time_s: float
@@ -36,19 +37,19 @@ class AuditNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AuditRecord(AuditNote, frozen=True, kw_only=True, omit_defaults=True):
-    """A stored audit note. `number` counts all records ever made, and `index` is that of the log entry."""
+    """A stored audit record. `number` counts all records ever made, and `index` is the Raft log index."""
 
     number: int
     index: int
 
 
 class ExportMark(Struct, frozen=True, kw_only=True):
-    """How far the target of the logs has the audit log.
+    """The position up to which the audit log has been exported to the log destination.
 
     Attributes:
-        name: `AUDIT_EXPORT`.
-        number: the last record that needs no sending.
-        begin_s: when the target was set (Unix time); earlier records are not sent to it.
+        name: always `AUDIT_EXPORT`.
+        number: the number of the last record that no longer needs to be sent.
+        begin_s: when the destination was configured (Unix time). Earlier records are not sent to it.
     """
 
     name: str

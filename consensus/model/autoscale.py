@@ -1,4 +1,4 @@
-"""Autoscaling: the cluster adjusts an app's number of replicas to their CPU use."""
+"""Autoscaling settings, with which the cluster adjusts an app's replica count to its CPU usage."""
 
 from __future__ import annotations
 
@@ -39,18 +39,18 @@ class Autoscale(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return duration_s(self.down_window)
 
     def within(self, replicas: int) -> int:
-        """The allowed number nearest to `replicas`."""
+        """Clamp `replicas` to the range from `min` to `max`."""
         return max(self.min, min(self.max, replicas))
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield the validation errors that the types cannot catch, as (field, message)."""
         if self.max < self.min:
             yield "max", f"expected at least min ({self.min}), got {self.max}"
         yield from duration_problems(self, ("up_window", "down_window"))
 
 
 class Autoscaled(Struct, frozen=True, kw_only=True):
-    """The last change of an app's number of replicas by autoscaling. `at_s` is Unix time."""
+    """The autoscaler's last change to an app's replica count. `at_s` is in Unix seconds."""
 
     at_s: float
     previous_replicas: int

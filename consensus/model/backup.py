@@ -17,7 +17,7 @@ _ENDPOINT = re.compile(r"(?i:https?)://[^/?#@]+/?")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
 _MAX_PREFIX = 512
 LEAST_KEPT = 3
-"""So many backups outlast `Retention.age`, which may be mistyped, or be judged by a wrong clock."""
+"""The minimum number of backups kept despite `Retention.age`, in case it is mistyped or a clock is wrong."""
 _Script = Annotated[str, Meta(max_length=16_384)]
 
 
@@ -32,14 +32,14 @@ class DirectoryTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class S3Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A place in an S3 store.
+    """A location in an S3-compatible object store.
 
     Attributes:
-        prefix: the beginning of the keys of all backups.
-        endpoint: the URL of the store, by default that of AWS in `region`.
+        prefix: the key prefix of all backups.
+        endpoint: the URL of the store; by default the AWS endpoint for `region`.
         access_key_id: by default the node's own credentials are used, from its environment, files or instance role.
-        addressing_style: whether the bucket is in the `path` of URLs or in their host name (`virtual`). With `auto`,
-            an endpoint gets the path, unless it answers that it needs the host name.
+        addressing_style: whether URLs have the bucket in their `path` or in their host name (`virtual`). With `auto`, a
+            custom endpoint uses the path style, unless the store responds that it requires the virtual style.
     """
 
     bucket: Annotated[str, Meta(max_length=63)]
@@ -61,10 +61,11 @@ class S3Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkn
 
 
 class S3Target(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
-    """An S3 target as the cluster stores it. The secret key is encrypted, and only members can decrypt it.
+    """An S3 backup target as the cluster stores it.
 
-    `guarded`: whether a user without power over nodes has chosen the place. Nodes then refuse an endpoint whose name
-    leads to a node or its link.
+    The secret key is encrypted, and only cluster members can decrypt it. `guarded` is true if a user without permission
+    to manage nodes chose the location. Nodes then reject an endpoint that resolves to a node or to a link-local
+    address.
     """
 
     secret_key_sealed: bytes | None = None
@@ -80,9 +81,9 @@ Target = DirectoryTarget | S3Target
 
 
 class Retention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Which backups are kept: the newest `count`, unless they are older than `age`.
+    """The retention policy: keep the newest `count` backups, unless they are older than `age`.
 
-    The newest three are kept whatever their age, unless `count` is lower. Without both limits, all backups are kept.
+    The newest three are kept regardless of age, unless `count` is lower. If neither limit is set, all backups are kept.
     """
 
     count: Annotated[int, Meta(ge=1, le=10_000)] | None = None
@@ -113,7 +114,7 @@ class Dump(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
     @property
     def kind(self) -> str:
-        """Which commands can load the dumps: the name of the preset, or ``custom``."""
+        """The dump format, which determines how a dump is restored: the preset's name, or ``custom``."""
         return self.preset or "custom"
 
     def problems(self) -> Iterator[tuple[str, str]]:
@@ -127,11 +128,12 @@ class Dump(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
 
 class DumpApproval(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What the commands of a dump may reach, by the rights of the user who wrote them.
+    """The access that a dump's commands are allowed, based on the permissions of the user who wrote them.
 
     Attributes:
-        powers: the app's access to its node at that time (`list_powers`), if the user had power over nodes.
-        confined: whether the user could run commands only in some namespaces, and so not on every process engine.
+        powers: the app's host access at that time (`list_powers`), if the user had permission to manage nodes.
+        confined: whether the user could run commands only in some namespaces. Such commands may not run on every node
+            that uses the process engine, which does not isolate them.
     """
 
     powers: list[str] = field(default_factory=list)
@@ -144,7 +146,7 @@ class BackupTiming(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         schedule: a cron expression with five fields, or six with seconds first, or a nickname such as @daily.
         time_zone: the IANA name of the time zone of `schedule`.
-        timeout: the longest duration of one backup, or of one verification.
+        timeout: the maximum duration of one backup, or of one verification.
         verify_schedule: when the newest backup is read back whole, in the form of `schedule`; by default never.
         incremental: whether a backup of files stores only the blocks that have changed since the previous one.
     """
@@ -178,7 +180,7 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
     approval: DumpApproval | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         yield from schedule_problems(self.schedule, self.time_zone)
         if self.verify_schedule is not None:
             yield from (("verify_schedule", text) for _, text in schedule_problems(self.verify_schedule, "UTC"))
@@ -200,14 +202,14 @@ class BackupRun(Struct, frozen=True, kw_only=True):
 
 
 class BackupResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The result of a backup, or of the verification of the backup `stored`.
+    """The result of a backup, or of the verification of a stored backup.
 
     Attributes:
         error: why the backup failed, or "".
         stored: the name of the backup in its target; "" if it failed.
         size_bytes: the size of the stored backup.
         deleted: how many expired backups were deleted afterwards.
-        warning: what is amiss although the backup is stored, such as a file that shrank; or "".
+        warning: a problem that did not prevent storing the backup, such as a file that shrank; or "".
     """
 
     number: int
@@ -233,7 +235,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         skipped: the last due time at which no backup was made, and the reason.
         verifying, last_verification, verified_until_s: as `running`, `last` and `scheduled_until_s`, for verifications.
         run_now: whether the first backup is due as soon as the volume's apps serve.
-        is_requested: whether a user's backup waits for another operation; from level 7.
+        is_requested: whether a user's backup is waiting for another operation; from feature level 7.
     """
 
     spec: BackupSpec

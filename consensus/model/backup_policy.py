@@ -1,6 +1,7 @@
-"""The cluster's backup policy, and the backups of each stack under it.
+"""The cluster-wide backup policy, and the backup settings and status of each stack.
 
-The unit of a backup is a namespace. It is called a stack here, also if it has only loose apps, jobs and volumes.
+Backups are made per namespace. This module calls every namespace a stack, even if it contains only standalone apps,
+jobs and volumes. Each backup writes a recovery point (a restorable snapshot of the stack) to the backup repository.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ from consensus.model.schedule import schedule_problems
 
 POLICY_ID = "cluster"
 POLICY_ARCHIVE = "@policy"
-"""Names the WAL archive in the repository among those of backup schedules, which cannot have such a name."""
+"""The name of the backup policy's WAL archive. It cannot collide with the name of a backup schedule."""
 OFF = "off"
-"""In place of a schedule: no automatic backups."""
+"""The schedule value that disables automatic backups."""
 NEW_KEEP_HOURS = 48
 """The `keep_hours` of a new policy."""
 NEW_VERIFY_BUDGET_BYTES = 50 << 30
-"""Half of the traffic that AWS includes each month."""
+"""The default monthly download budget for restore tests: half of AWS's free monthly traffic."""
 _LONGEST_FREEZE_S = 60.0
 _MAX_EXCLUDE_CHARS = 256 * 1024
 
@@ -43,11 +44,11 @@ Exclusions = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=4096)]
 
 
 class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """When backups are made and tested, and which are kept.
+    """The schedules of backups and restore tests, and the retention of recovery points.
 
     Attributes:
-        keep_hours: for how long all points are kept.
-        verify_budget_bytes: how much scheduled restore tests download in a month; 0 for no limit.
+        keep_hours: the number of hours for which every recovery point is kept.
+        verify_budget_bytes: the maximum that scheduled restore tests download per month; 0 for no limit.
     """
 
     schedule: Schedule = "0 3 * * *"
@@ -64,9 +65,10 @@ class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StateUploads(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The uploads of the cluster state. One is due while `requested`, a counter, is above `handled`.
+    """The status of uploading the cluster state to the backup repository.
 
-    `error` is that of the last attempt, and `stored_at_s` the time of the last success.
+    An upload is due while the counter `requested` is greater than `handled`. `error` is the error of the last attempt,
+    and `stored_at_s` is the time of the last success.
     """
 
     requested: int = 0
@@ -76,11 +78,12 @@ class StateUploads(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class BackupPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The only row of its table.
+    """The cluster's backup policy: its repository and settings. The table has only this one row.
 
     Attributes:
         created_at_s: when the cluster began to use this repository.
-        exposed_to: a locked-out node that knows the repository's key, or "". The cluster's keys are then not uploaded.
+        exposed_to: a node that was locked out of the cluster but knows the repository's key, or "". While it is set,
+            the cluster's keys are not uploaded.
     """
 
     id: str = POLICY_ID
@@ -93,7 +96,7 @@ class BackupPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How the backups of one stack differ from the policy.
+    """A stack's overrides of the cluster's backup policy.
 
     Attributes:
         schedule: a cron expression, or ``off``; by default the policy's schedule.
@@ -122,13 +125,19 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         return [each.partition(":")[0] for each in self.exclude if not each.startswith("/")]
 
     def list_size_problems(self, present: StackBackupSettings) -> Iterator[tuple[str, str]]:
-        """Limit the total size of the exclusions. Larger ones that are stored stay valid, but cannot grow."""
+        """Yield an error if the exclusions exceed the total size limit.
+
+        Stored exclusions (`present`) that are already over the limit stay valid, but cannot grow.
+        """
         size, before = (sum(map(len, each.exclude)) for each in (self, present))
         if size > max(_MAX_EXCLUDE_CHARS, before):
             yield "exclude", f"expected at most {_MAX_EXCLUDE_CHARS:,} characters in all, got {size:,}"
 
     def list_problems(self, volumes: Collection[str]) -> Iterator[tuple[str, str]]:
-        """`volumes` are the bare names that may be excluded."""
+        """Yield the validation errors, as (field path, message).
+
+        `volumes` lists the unqualified names of the volumes that may be excluded.
+        """
         if unknown := [name for name in self.named_volumes if name not in volumes]:
             names = ", ".join(sorted(volumes)[:10]) or "it has none"
             yield "exclude", f"expected a host path or a volume of the stack ({names}), got {unknown[0][:80]!r}"
@@ -157,16 +166,16 @@ class PointRun(Struct, frozen=True, kw_only=True):
 
 
 class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The result of a backup.
+    """The result of a stack backup.
 
     Attributes:
         error: why there is no complete recovery point; "" if there is one.
-        is_interrupted: whether the cause of the error is likely to pass, such as a change of the leader.
-        is_stored: whether a recovery point was written. With an error it is incomplete.
-        volumes: how each volume was captured, by its bare name.
+        is_interrupted: whether the error is probably transient, such as a leader change.
+        is_stored: whether a recovery point was written. If `error` is set too, the point is incomplete.
+        volumes: how each volume was captured, by its unqualified name.
         has_workloads: whether the stack had apps or jobs.
         host_paths: the node on which each host path was read.
-        uncovered: as in the recovery point.
+        uncovered: the data that the backup does not cover, as listed in the recovery point.
         images: the stored images that are not from the cluster's own registry.
     """
 
@@ -184,7 +193,11 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
-    """A backup that has ended. `postdated_s`: its volumes' creation times that a wrong clock has put after its end."""
+    """A finished stack backup.
+
+    `postdated_s` lists the creation times of backed-up volumes that are later than the end of the backup because a
+    clock was wrong.
+    """
 
     ended_at_s: float
     report: PointReport
@@ -192,14 +205,14 @@ class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class LostBackup(Struct, frozen=True):
-    """A good backup that the repository no longer has. It may return, as when a disk is mounted again."""
+    """A successful backup that is missing from the repository. It may reappear, as when a disk is remounted."""
 
     result: PointResult
     reason: str
 
 
 class CheckReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a check of a stack's recovery points has found in the repository.
+    """The result of checking a stack's recovery points in the repository.
 
     Attributes:
         points: the IDs of the checked points, including the damaged ones.
@@ -213,7 +226,10 @@ class CheckReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class BackupCheck(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The last completed check of a stack. `error` says why its result is no longer confirmed, or is ""."""
+    """The last completed check of a stack's recovery points.
+
+    `error` explains why the result is no longer confirmed, or is "".
+    """
 
     report: CheckReport = CheckReport()
     checked_at_s: float | None = None
@@ -221,14 +237,15 @@ class BackupCheck(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The backups of one stack. A stack without a row has these defaults.
+    """The backup settings and status of one stack. A stack without a row uses the defaults.
 
     Attributes:
         is_requested: whether backup `next_number` should begin as soon as possible.
-        last_good: the latest result without an error, unless that is `lost`.
+        last_good: the latest successful result, unless that backup has gone missing (see `lost`).
         failures: the number of consecutive failures.
-        unstored: the point IDs of the backups that failed since a point was last stored. Their remains may be deleted.
-        included_by: the user with whose permissions the included host paths are read.
+        unstored: the recovery point IDs of the backups that failed since a point was last stored. Their leftover data
+            may be deleted.
+        included_by: the user whose permissions apply when the included host paths are read.
     """
 
     stack: str
@@ -247,7 +264,7 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def failed_points(self) -> set[str]:
-        """The point IDs of the recorded failures. Below feature level 8, only the last one is known."""
+        """The recovery point IDs of the recorded failed backups. Below feature level 8, only the last is known."""
         return {*self.unstored, *([self.last.point] if self.last and not self.last.report.is_stored else ())}
 
     @property

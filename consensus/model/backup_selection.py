@@ -12,15 +12,15 @@ from consensus.model.mounts import normal
 from consensus.model.path_patterns import PathPatterns, PatternError
 
 HostPathChoices = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=1024)], ...], Meta(max_length=100)]
-"""Each is ``/PATH`` or ``NODE:/PATH``."""
+"""The host paths to back up, each as ``/PATH`` or ``NODE:/PATH``."""
 FileFilter = Callable[[str], bool]
-"""Whether a path such as `a/b` is excluded. What is below an excluded directory is never asked for."""
+"""A predicate: is a path such as `a/b` excluded? It is never called for paths below an excluded directory."""
 _SYSTEM_TREES = ("/dev", "/proc", "/run", "/sys", "/var/run")
 _SYSTEM_DIRECTORIES = ("/", "/bin", "/boot", "/etc", "/lib", "/lib64", "/sbin", "/usr", "/usr/bin", "/usr/lib", "/var")
 
 
 def split_choice(text: str) -> tuple[str, str]:
-    """Return the node, or "", and the path."""
+    """Split ``[NODE:]/PATH`` into (node, normalized path). The node is "" if none is given."""
     node, _, path = ("", "", text) if text.startswith("/") else text.partition(":")
     return node, normal(path) if path.startswith("/") else ""
 
@@ -34,7 +34,7 @@ def overlaps(one: str, other: str) -> bool:
 
 
 def is_system_path(path: str) -> bool:
-    """Return whether replacing the contents would break the node."""
+    """Return whether `path` is a system directory, where restoring a backup would break the node."""
     return path in _SYSTEM_DIRECTORIES or any(is_within(path, each) for each in _SYSTEM_TREES)
 
 
@@ -51,18 +51,24 @@ def list_choice_problems(choices: Sequence[str]) -> Iterator[str]:
 
 
 def list_patterns(exclusions: Iterable[str], name: str) -> tuple[str, ...]:
-    """Return the patterns of a volume or a host path, in their order."""
+    """Return the exclusion patterns for the volume or host path `name`, in their original order."""
     return tuple(each.removeprefix(f"{name}:") for each in exclusions if each.startswith(f"{name}:"))
 
 
 def make_filter(*lists: Sequence[str]) -> FileFilter | None:
-    """Return what any of the lists excludes; None if they are empty. Raises PatternError."""
+    """Return a filter that matches the paths excluded by any of the pattern lists.
+
+    Returns None if all lists are empty. Raises PatternError.
+    """
     compiled = [PathPatterns(map(_translate, patterns)) for patterns in lists if patterns]
     return (lambda path: any(each.match(path) for each in compiled)) if compiled else None
 
 
 def _translate(pattern: str) -> str:
-    """As in restic, and unlike in ``.dockerignore``, only a leading slash ties a pattern to the root."""
+    """Convert an exclusion pattern to ``.dockerignore`` syntax.
+
+    As in restic, and unlike in ``.dockerignore``, only a leading slash anchors an exclusion pattern to the root.
+    """
     path = pattern.removeprefix("!")
     if normal(path) == "/" or path != path.strip() or ".." in path.split("/") or not path.isprintable():
         raise PatternError(f"expected a pattern such as *.log or /cache, got {pattern[:80]!r}")

@@ -16,7 +16,10 @@ _IMAGE = Meta(
 
 
 class BuildSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users."""
+    """The base images of generated Dockerfiles.
+
+    Each field is a separate cluster setting, and its description is shown to users.
+    """
 
     node_image: Annotated[
         str, _IMAGE, Meta(description="the base image of Node projects, with `{version}` for the project's version")

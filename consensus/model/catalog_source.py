@@ -1,4 +1,4 @@
-"""Collections of templates for the catalogue."""
+"""The sources of the app template catalogue: git repositories and uploaded folders."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from msgspec import Struct
 from consensus.model.namespace import Name
 
 TEMPLATE_SECRET = "hivemind.template"
-"""The secret in which a stack remembers the template that it was installed from."""
+"""The name of the secret that records which template a stack was installed from."""
 
 
 class CatalogSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A repository or a folder of templates, as it was when it was last read.
+    """A git repository or folder of templates, with its contents as last read.
 
     Attributes:
-        url: of the git repository; "" for a folder that a client has sent.
-        branch: "" for the repository's default.
-        repository_secret: the secret with the repository's login; "" if it needs none.
-        files: the texts of the templates, compressed. Empty in a public collection that was removed.
+        url: the URL of the git repository; "" for a folder that a client uploaded.
+        branch: the branch to read; "" for the repository's default.
+        repository_secret: the secret with the repository's credentials; "" if it needs none.
+        files: the compressed templates. Empty for a public collection that was removed.
     """
 
     name: Name
@@ -33,10 +33,10 @@ class CatalogSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_public_repository(self) -> bool:
-        """Whether each node can fetch the logos without a login. Otherwise they are among `files`."""
+        """Whether nodes can fetch the template logos without credentials. If not, the logos are stored in `files`."""
         return bool(self.url) and not self.repository_secret
 
     @property
     def logo_key(self) -> str:
-        """The part of the logos' paths that outsiders cannot guess. It changes whenever the source is read."""
+        """The unguessable part of the logos' URL paths. It changes whenever the source is read again."""
         return hashlib.sha256(f"{self.commit} {self.read_at_s!r}".encode() + self.files[:4096]).hexdigest()[:32]

@@ -1,6 +1,6 @@
-"""Certificates of domains: uploaded by users, or obtained by the leader for the routes of apps.
+"""TLS certificates for domains, either uploaded by users or obtained by the leader for apps' routes.
 
-Private keys are sealed like the values of secrets (`consensus/model/secret.py`), before they enter the state.
+Private keys are encrypted like secret values (`consensus/model/secret.py`) before they enter the replicated state.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ Source = Literal["uploaded", "acme", "cluster"]
 
 
 class CertificateUnavailable(Exception):
-    """A certificate cannot be used on this node. The text names the reason, never a key."""
+    """A certificate cannot be used on this node. The message gives the reason, and never contains a key."""
 
 
 class PemBundle(Struct, frozen=True, kw_only=True):
-    """What a TLS server needs: the chain with its own certificate first, and the private key, which is in memory only.
+    """A certificate chain and its decrypted private key, for a TLS server. The key is kept only in memory.
 
     Attributes:
-        chain, key: PEM. The key has no passphrase.
+        chain, key: in PEM format. The chain starts with the server's certificate. The key has no passphrase.
     """
 
     chain: str
@@ -33,18 +33,18 @@ class PemBundle(Struct, frozen=True, kw_only=True):
 
 
 _SKEW_S = 60.0
-"""So much the clock of an issuer may be ahead."""
+"""The tolerated clock skew: how far an issuer's clock may be ahead."""
 
 
 class IssuedCertificate(Struct, frozen=True, kw_only=True):
-    """A certificate with its sealed private key.
+    """A certificate with its encrypted private key.
 
     Attributes:
         chain: PEM, with the server's own certificate first.
         domains: the names for which it is valid, such as ``shop.example.com`` and ``*.example.com``.
-        key: the private key, sealed with the data key `data_key`.
-        issuer: the name of who signed it.
-        remark: what may keep clients from trusting it; "" if nothing is known.
+        key: the private key, encrypted with the data key `data_key`.
+        issuer: the name of the issuer.
+        remark: a reason why clients may not trust the certificate; "" if none is known.
     """
 
     chain: str
@@ -57,7 +57,10 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
     remark: str = ""
 
     def is_early(self, now_s: float) -> bool:
-        """Return whether clients refuse it because it begins later, as if a clock that was ahead has signed it."""
+        """Return whether the certificate is not yet valid, so that clients reject it.
+
+        This happens if the issuer's clock was ahead.
+        """
         return self.not_before_s > now_s + _SKEW_S
 
     @property
@@ -67,13 +70,13 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
 
 
 class CertificateOrder(Struct, frozen=True, kw_only=True):
-    """An order at an ACME server, which a new leader continues.
+    """An ACME certificate order in progress, stored so that a new leader can continue it.
 
     Attributes:
-        url: of the order.
-        directory: of the server.
-        key: the private key of the certificate, sealed with the data key `data_key`.
-        answers: token → what every node answers at ``/.well-known/acme-challenge/TOKEN``.
+        url: the URL of the order.
+        directory: the directory URL of the ACME server.
+        key: the private key of the certificate, encrypted with the data key `data_key`.
+        answers: by token, the challenge response that every node serves at ``/.well-known/acme-challenge/TOKEN``.
     """
 
     url: str
@@ -84,11 +87,11 @@ class CertificateOrder(Struct, frozen=True, kw_only=True):
 
 
 class FailedOrder(Struct, frozen=True, kw_only=True):
-    """Why the last attempts to obtain a certificate have failed.
+    """The most recent failure to obtain a certificate.
 
     Attributes:
-        reason: in the words of the ACME server, if it refused.
-        attempts: how many have failed in a row.
+        reason: the error message; the ACME server's own if it rejected the order.
+        attempts: the number of consecutive failures.
         retry_at_s: when the leader tries again.
     """
 
@@ -99,16 +102,16 @@ class FailedOrder(Struct, frozen=True, kw_only=True):
 
 
 class Certificate(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A certificate that routes use by its name, or that `tls: auto` stands for.
+    """A certificate that routes refer to by name, or that was obtained for `tls: auto`.
 
     Attributes:
-        source: `acme` and `cluster` for those that the leader obtains and renews.
-        issued: None while there is none yet.
-        order: the order under way.
-        failure: None after a success.
-        renewal_asked: whether a user asks for a new certificate before the old one needs it.
-        updated_at_s: when `issued` was changed last.
-        directory: of the ACME server that has issued it; "" for other sources, and before feature level 4.
+        source: `uploaded`, or `acme` or `cluster` for certificates that the leader obtains and renews.
+        issued: the current certificate; None until one is issued.
+        order: the ACME order in progress.
+        failure: the last failure; None after a success.
+        renewal_asked: whether a user has requested an early renewal.
+        updated_at_s: when `issued` last changed.
+        directory: the directory URL of the issuing ACME server; "" for other sources, and before feature level 4.
     """
 
     name: str
@@ -124,7 +127,7 @@ class Certificate(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def data_keys(self) -> tuple[str, ...]:
-        """The ids of the keys that seal its private keys."""
+        """The IDs of the data keys that encrypt this certificate's private keys."""
         return tuple(part.data_key for part in (self.issued, self.order) if part is not None)
 
 
@@ -132,10 +135,10 @@ class AcmeAccount(Struct, frozen=True, kw_only=True):
     """The cluster's account at an ACME server.
 
     Attributes:
-        directory: of the server.
-        url: of the account.
-        key: its private key, sealed with the data key `data_key`.
-        email: the address that the server knows; "" if none.
+        directory: the directory URL of the server.
+        url: the URL of the account.
+        key: the account's private key, encrypted with the data key `data_key`.
+        email: the contact address registered with the server; "" if none.
     """
 
     directory: str

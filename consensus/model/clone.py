@@ -1,4 +1,8 @@
-"""Clones, which hold a copy of a stack and must not act as production; and the restore tests that use them."""
+"""Stack clones and restore tests.
+
+A clone is a copy of a stack in its own namespace, isolated so that it cannot act as production. A restore test verifies
+a backup by restoring it into a temporary clone.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +13,22 @@ from msgspec import Struct
 from consensus.model.namespace import Name
 
 RestoreTestStatus = Literal["passed", "data_verified", "failed", "skipped"]
-"""`data_verified`: the data was read back, but the stack was not started or checked in isolation."""
+"""The outcome of a restore test.
+
+`data_verified` means that the data was read back, but the stack was not started or checked in isolation.
+"""
 
 
 class Clone(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Isolates `namespace` for as long as it has workloads or volumes, whatever is deployed into it later.
+    """Marks `namespace` as an isolated clone of a stack.
+
+    The isolation lasts as long as the namespace has workloads or volumes, and also applies to later deploys.
 
     Attributes:
         source: the stack that was copied.
-        outbound: whether its containers may reach the internet, the nodes and published ports.
-        is_test: whether it is a restore test, which the cluster deletes again.
-        copied: by table, the keys of the rows that cloning has created. They are deleted with the stack.
+        outbound: whether the clone's containers may reach the internet, the nodes and published ports.
+        is_test: whether the clone is for a restore test, and is deleted automatically.
+        copied: by table, the keys of the rows that cloning created. They are deleted with the stack.
     """
 
     namespace: Name
@@ -35,7 +44,7 @@ class RestoreTestResult(Struct, frozen=True, omit_defaults=True):
     Attributes:
         point: the id of the tested recovery point, if one was found.
         has_failed_start: whether the services were started on the restored data, and did not become healthy.
-        total_bytes: what a complete test of the point downloads; 0 if that was not measured.
+        total_bytes: the download size of a complete test of the point; 0 if that was not measured.
         cursor: where the next test continues, if this one has read only a part of the data.
     """
 
@@ -48,14 +57,14 @@ class RestoreTestResult(Struct, frozen=True, omit_defaults=True):
 
 
 class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The restore tests of one stack.
+    """The status of one stack's restore tests.
 
     Attributes:
-        wanted_point: selects the recovery point of the requested test; None for the newest.
-        namespace: that of the running test; "" if none runs.
-        ended_at_s: the time of `last`.
-        skips: the number of consecutive tests that were skipped. Each is repeated after a day.
-        total_bytes, cursor: those of the last result that had them.
+        wanted_point: selects the recovery point for the requested test; None for the newest.
+        namespace: the namespace of the running test; "" if no test is running.
+        ended_at_s: when the test in `last` ended.
+        skips: the number of consecutive tests that were skipped. A skipped test is retried after a day.
+        total_bytes, cursor: copied from the most recent result that had these values.
     """
 
     is_requested: bool = False

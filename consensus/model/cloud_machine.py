@@ -15,15 +15,17 @@ MACHINE_LABEL = "hivemind.machine"
 POOL_LABEL = "hivemind.pool"
 ZONE_LABEL = "topology.zone"
 MachineName = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9-]{0,61}[a-z0-9])?\Z", max_length=63)]
-"""What all providers accept as the name of a machine."""
+"""A machine name that is valid at all cloud providers."""
 
 
 class MachinePhase(enum.StrEnum):
-    """
-    PENDING: the provider may have been asked, and may have created the machine.
-    CREATED: the machine exists.
-    FAILED: it does not exist, and will not. `message` gives the reason.
-    DELETING: its containers move to other nodes, then the machine is deleted.
+    """The lifecycle phase of a cloud machine.
+
+    Attributes:
+        PENDING: the create request may have been sent, and the provider may have created the machine.
+        CREATED: the machine exists.
+        FAILED: the machine does not exist and will not be created. `message` gives the reason.
+        DELETING: its containers move to other nodes, then the machine is deleted.
     """
 
     PENDING = "pending"
@@ -33,7 +35,7 @@ class MachinePhase(enum.StrEnum):
 
 
 class MachineStage(enum.StrEnum):
-    """How far a created machine is on its way to a node, by its own reports. After a failure it tries again."""
+    """A new machine's self-reported progress towards joining the cluster. The machine retries after a failure."""
 
     INSTALLING = "installing"
     INSTALL_FAILED = "install_failed"
@@ -42,14 +44,14 @@ class MachineStage(enum.StrEnum):
 
 
 class MachineSpec(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a machine is like.
+    """The specification of a cloud machine.
 
     Attributes:
         provider: the name of a CloudProvider.
-        zone, disk_size_gb, image: by default the provider's zone, the type's disk, and Debian.
-        network, ssh_keys: by default those of the CloudProvider.
-        tags: at the provider.
-        labels: of the node.
+        zone, disk_size_gb, image: by default the provider's zone, the instance type's disk, and Debian.
+        network, ssh_keys: by default taken from the CloudProvider.
+        tags: the machine's tags at the provider.
+        labels: the labels of the machine's node.
     """
 
     provider: Name
@@ -64,12 +66,13 @@ class MachineSpec(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Joining(Struct, frozen=True, kw_only=True):
-    """How a machine becomes a node.
+    """The settings with which a new machine joins the cluster as a node.
 
     Attributes:
-        token_id: the join token that only this machine has.
-        servers: the URLs of nodes that install it, and `members` where they admit it, as HOST:PORT.
-        until_s: Unix time at which a machine that has not joined is given up.
+        token_id: the ID of the join token issued only to this machine.
+        servers: the URLs of the nodes that it installs Hivemind from. `members` lists the HOST:PORT addresses to join
+            at.
+        until_s: the deadline for joining, in Unix time.
     """
 
     token_id: str
@@ -79,20 +82,21 @@ class Joining(Struct, frozen=True, kw_only=True):
 
 
 class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A machine, stored before the provider is asked for it.
+    """A cloud machine. The row is stored before the create request is sent to the provider.
 
     Attributes:
-        operation: marks the machine at the provider, so that it is found after a lost answer.
-        pool: the node pool that it belongs to.
+        operation: a marker set on the machine at the provider, so that it can be found if the response is lost.
+        pool: the node pool that the machine belongs to.
         joining: None for a machine that does not become a node.
         node_id: the node that joined with the machine's token.
-        instance_id: the provider's id; "" while it is unknown.
-        zone: the one that the provider chose.
-        message: why it failed or is deleted, or what it waits for.
-        force: whether it is deleted even if its node still has containers.
-        failed: whether it then stays as a failed machine for a day.
-        stage: None before its first report, and below feature level 5; see `find_stage`.
-        failure: why it has failed, while `message` also says what its deletion waits for; "" below feature level 5.
+        instance_id: the provider's ID for the machine; "" while it is unknown.
+        zone: the zone that the provider chose.
+        message: why the machine failed or is being deleted, or what it is waiting for.
+        force: whether to delete the machine even if its node still has containers.
+        failed: whether the row stays for a day after the deletion, shown as a failed machine.
+        stage: None before the machine's first report, and below feature level 5; see `find_stage`.
+        failure: why the machine failed; "" below feature level 5. Unlike `message`, it omits what the deletion waits
+            for.
     """
 
     name: MachineName
@@ -113,21 +117,21 @@ class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
     failure: str = ""
 
     def find_stage(self) -> MachineStage | None:
-        """Return the stage, also of a machine that has reported to an older node."""
+        """Return the join stage. Falls back to parsing `message`, where older nodes record the stage."""
         stage = self.stage or read_machine_stage(self.message)
         return MachineStage(stage) if stage else None
 
     def describe_failure(self) -> str:
-        """Return why a `failed` machine has failed, without a full stop."""
+        """Return the failure reason of a `failed` machine, without a trailing period."""
         return (self.failure or read_machine_failure(self.message)).rstrip(".")
 
     @property
     def counts(self) -> bool:
-        """Whether it is one of the machines that its pool has, which those that are being deleted are not."""
+        """Whether the machine counts towards its pool's size. Failed machines and those being deleted do not."""
         return self.phase in (MachinePhase.PENDING, MachinePhase.CREATED)
 
     @property
     def node_labels(self) -> dict[str, str]:
-        """The labels that its node has from the start."""
+        """The initial labels of the machine's node."""
         own = {MACHINE_LABEL: self.name, POOL_LABEL: self.pool, ZONE_LABEL: self.zone or self.spec.zone}
         return {**{key: value for key, value in own.items() if value}, **self.spec.labels}

@@ -1,4 +1,4 @@
-"""Clouds in which the cluster creates machines."""
+"""Cloud provider accounts, in which the cluster creates machines."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from consensus.model.urls import url_problems
 
 ProviderType = Literal["aws", "azure", "gcp", "hetzner", "digitalocean"]
 Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*\Z", max_length=100)]
-"""Names that providers give: of regions, zones and types."""
+"""The provider's name for a region, a zone or an instance type."""
 Place = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._/:=@+-]*\Z", max_length=500)]
-"""The name, id or path of something at a provider; "" for the provider's default."""
+"""The name, ID or path of a cloud resource; "" for the provider's default."""
 _WITH_ROLE = ("aws", "azure", "gcp")
 
 
 class CloudProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An account at a cloud, and a region of it.
+    """A cloud provider account and region.
 
     Attributes:
         provider_type: ``aws``, ``azure``, ``gcp``, ``hetzner`` or ``digitalocean``.
-        region: in the provider's words, such as ``eu-central-1`` or ``fsn1``.
+        region: the provider's name for the region, such as ``eu-central-1`` or ``fsn1``.
         secret: the secret with the credentials. Without it, the role of the cluster's own machines is used.
-        project: the project of Google Cloud, by default that of the credentials, or the resource group of Azure.
-        network: where new machines are: a subnet or network. By default the provider chooses.
-        ssh_keys: those that may log in to new machines: names or ids at the provider, or public keys where it has none.
-        firewalls: of new machines: security groups, firewalls or network tags.
-        role: of new machines: an instance profile of AWS, a service account of Google or a managed identity of Azure.
+        project: the Google Cloud project (by default the credentials' project), or the Azure resource group.
+        network: the subnet or network for new machines. By default the provider chooses.
+        ssh_keys: the SSH keys for new machines: names or IDs at the provider, or public keys if it stores no keys.
+        firewalls: the security groups, firewalls or network tags for new machines.
+        role: the AWS instance profile, Google service account or Azure managed identity for new machines.
         endpoint: the URL of the API, by default the provider's own.
     """
 
@@ -47,7 +47,7 @@ class CloudProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     endpoint: Annotated[str, Meta(max_length=1000)] = ""
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         if self.endpoint and re.fullmatch(URL_PATTERN, self.endpoint) is None:
             yield "endpoint", "expected a URL without a login, such as https://api.example.com"
         elif self.endpoint:

@@ -1,4 +1,4 @@
-"""The cluster itself: its identity and secrets, created at its foundation and changed by commands."""
+"""The cluster's identity, certificate authority (CA) and keys, generated when the cluster is created."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from msgspec import Struct, field
 from consensus.model.network import Network
 
 REHEARSAL = "this cluster is a restore rehearsal"
-"""The reason given for everything that a rehearsal suspends."""
+"""The reason shown for each feature that is suspended because the cluster is only a test restore."""
 
 
 class CaLink(Struct, frozen=True, kw_only=True):
-    """An earlier CA, and its certificate for the key of its successor, by which its clients accept the successor."""
+    """A previous CA and its cross-certificate for the next CA, so that its clients also trust the next CA."""
 
     earlier_pem: bytes
     cross_pem: bytes
 
 
 class NextCa(Struct, frozen=True, kw_only=True):
-    """A CA that all nodes are to trust before it signs anything."""
+    """The incoming CA of a rotation. All nodes must trust it before it signs anything."""
 
     certificate_pem: bytes
     key_sealed: bytes
@@ -26,12 +26,14 @@ class NextCa(Struct, frozen=True, kw_only=True):
 
 
 class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The rotations of a cluster's CA. Each takes three steps: trust the next CA, sign by it, refuse the earlier one.
+    """The state of the cluster's CA rotation.
+
+    Each rotation has three steps: trust the new CA, start signing with it, and stop trusting the old CA.
 
     Attributes:
-        step: counts the steps of all rotations.
-        links: the newest first.
-        lasting_key_sealed: the secret that was made from the first CA's key. The secrets of webhooks depend on it.
+        step: the total number of steps over all rotations.
+        links: the previous CAs, newest first.
+        lasting_key_sealed: the secret derived from the first CA's key. Webhook secrets depend on it.
     """
 
     step: int
@@ -45,7 +47,7 @@ class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def trusts_earlier(self) -> bool:
-        """Whether nodes may still have certificates of the CA before the present one."""
+        """Whether the previous CA is still trusted, because nodes may still have its certificates."""
         return self.step % 3 == 2
 
 
@@ -56,15 +58,15 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     in the replicated state.
 
     Attributes:
-        epoch: changes when the cluster is restored from a backup, so that event ids from before are recognised.
+        epoch: changes when the cluster is restored from a backup, so that older event IDs can be recognised.
         previous_token_key_sealed: still verifies tokens until `previous_token_key_until_s`.
-        token_key_since_s: when the present token key was introduced; 0 if the cluster was founded with it.
+        token_key_since_s: when the current token key was introduced; 0 if it is the cluster's first.
         feature_level: the level that all nodes support (consensus/log/features.py).
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
-        unguarded: by name, the creation time of the apps and jobs that an older version may have run without their
-            guards, and that may go on so (consensus/queries/isolation_needs.py).
-        rehearsal: whether the cluster was restored only as a test. The original still runs, so this one must not
-            change anything outside itself.
+        unguarded: the apps and jobs that an older version may have run without network isolation, and that may continue
+            that way (consensus/queries/isolation_needs.py). Maps each name to its creation time.
+        rehearsal: whether the cluster was restored only as a test. The original still runs, so this one must not change
+            anything outside itself.
     """
 
     id: str
@@ -91,7 +93,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def trusted_ca_pems(self) -> tuple[str, ...]:
-        """The CAs whose certificates nodes accept from each other, the present one first."""
+        """The CAs that nodes trust for peer connections, with the current CA first."""
         rotation, pems = self.ca_rotation, [self.ca_certificate_pem]
         if rotation is not None and rotation.next is not None:
             pems.append(rotation.next.certificate_pem)
@@ -101,9 +103,10 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def ca_chain_pem(self) -> str:
-        """What follows a server's certificate, so that the clients of earlier CAs accept it, too.
+        """The chain to send after a server certificate, so that clients that trust earlier CAs accept it too.
 
-        It ends with the CA that clients are to pin. That is the new one only when all nodes have its certificates.
+        The chain ends with the CA that clients should pin. That becomes the new CA only once all nodes have
+        certificates from it.
         """
         rotation = self.ca_rotation
         links = () if rotation is None else rotation.links

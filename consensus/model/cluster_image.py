@@ -1,4 +1,4 @@
-"""Images that the cluster itself holds: each on two nodes, from which the others get it."""
+"""Images in the cluster's built-in registry. Each is stored on two nodes, and other nodes pull from those."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from consensus.model.image import digest_in, repository
 
 _HUB = "docker.io/"
 CONTEXT_LABEL = "hivemind.context"
-"""The label by which a build tells `ImageVersion.made_from`. Only images that version 0.5 or older built have it."""
+"""The image label that holds `ImageVersion.made_from`. Only images built by version 0.5 or older have it."""
 
 
 class ImageVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An image that was pushed under a name.
+    """One version of an image in the cluster's registry.
 
     Attributes:
-        digest: of its manifest, or of its index if it has several architectures.
-        size_bytes: of all its blobs, compressed.
+        digest: the digest of the manifest, or of the index for a multi-architecture image.
+        size_bytes: the total compressed size of the blobs.
         architectures: as GOARCH values.
-        blobs: the digests of all that belongs to it, its manifests included.
+        blobs: the digests of all of the image's blobs, including its manifests.
         holders: the nodes that have all blobs.
-        made_from: the fingerprint of the files that it was built from, if its builder says so.
-        built_by: the node that built it for a stack, and so has its layers in the cache.
-        replaced_at_s: when the name was given to another image, or removed; 0 while the name means this one.
+        made_from: the fingerprint of the build context, if the builder reported one.
+        built_by: the node that built the image for a stack, and so has its layers cached.
+        replaced_at_s: when the tag moved to another image or was removed; 0 while it points to this version.
     """
 
     digest: str
@@ -39,13 +39,13 @@ class ImageVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ClusterImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A name of an image in a namespace, and the images that it has meant.
+    """An image name and tag in a namespace, with the history of versions that it has pointed to.
 
     Attributes:
         id: see `image_id`.
-        name: with its tag, as people write it: ``web:1``; or ``web:`` for all images of the repository without a tag.
-        digest: of the image that the name means now; "" after the name was removed.
-        versions: the newest first. Older ones stay while a revision of an app, or a job, uses them.
+        name: the short name with its tag, such as ``web:1``; or ``web:`` for all untagged images of the repository.
+        digest: the digest that the tag points to now; "" after the tag was removed.
+        versions: newest first. Older versions are kept while an app revision or a job uses them.
     """
 
     id: str
@@ -59,12 +59,12 @@ class ClusterImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def current(self) -> ImageVersion | None:
-        """The image that the name means now."""
+        """The version that the tag points to now."""
         return self.version(self.digest) if self.digest else None
 
 
 def tagged(image: str) -> str:
-    """The name of `image` with its tag, without its digest and Docker Hub's host: ``web:latest`` for ``web``."""
+    """Return `image` as NAME:TAG, without a digest or Docker Hub's host: ``web:latest`` for ``web``."""
     tag = image.partition("@")[0].rpartition("/")[2].partition(":")[2] or "latest"
     path = repository(image)
     if path.startswith(_HUB):
@@ -73,12 +73,15 @@ def tagged(image: str) -> str:
 
 
 def image_id(namespace: str, image: str) -> str:
-    """The key of a ClusterImage: ``shop/web:1``. Namespaces have no slash, so no two names have the same key."""
+    """Return the key of a ClusterImage, such as ``shop/web:1``. Namespaces have no slash, so keys are unique."""
     return f"{namespace}/{tagged(image)}"
 
 
 def found_version(images: Iterator[ClusterImage], image: str) -> ImageVersion | None:
-    """The version of one of `images`, all from one namespace, that `image` names by its repository and digest."""
+    """Find the version that matches the repository and digest of `image`.
+
+    All `images` must be from one namespace.
+    """
     digest, path = digest_in(image), repository(image)
     for row in images:
         if repository(row.name) == path and (version := row.version(digest)) is not None:

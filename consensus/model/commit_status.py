@@ -1,4 +1,4 @@
-"""The status of commits at a git server, which shows the results of runs beside them."""
+"""Settings for reporting pipeline run results to a git server as commit statuses."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from consensus.model.ssh import parse_ssh_address
 
 
 class CommitStatus(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Where the results of runs are shown.
+    """The git server API to which the results of pipeline runs are posted as commit statuses.
 
     Attributes:
         type: the software of the git server.
         secret: the name of a secret with an access token that may set statuses; by default `repository_secret`.
-        api_url: of the server's API, if it does not follow from the URL of the repository.
+        api_url: the URL of the server's API, if it cannot be derived from the repository URL.
     """
 
     type: Literal["github", "gitea", "forgejo", "gitlab"]
@@ -26,16 +26,16 @@ class CommitStatus(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     api_url: Annotated[str, Meta(max_length=2048)] = ""
 
     def problems(self, repository_url: str) -> Iterator[tuple[str, str]]:
-        """`repository_url` is valid."""
+        """Yield an error unless `repository_url`, which must be a valid URL, ends with /OWNER/NAME."""
         if "/" not in _path(repository_url):
             yield "type", f"expected a repository_url that ends with /OWNER/NAME, got {repository_url!r}"
 
     def url(self, repository_url: str, commit: str) -> str:
-        """Where to post the status of a commit."""
+        """Return the API URL for posting the status of `commit`."""
         path = _path(repository_url)
         if self.type == "gitlab":
             api = self.api_url or f"{_server(repository_url)}/api/v4"
-            # The path of a server below a path of its own is no part of the project's.
+            # If GitLab is served under a path prefix, that prefix is not part of the project path.
             prefix = urlsplit(api).path.removesuffix("/").removesuffix("/api/v4").strip("/")
             return f"{api.rstrip('/')}/projects/{quote(path.removeprefix(f'{prefix}/'), safe='')}/statuses/{commit}"
         *before, owner, name = path.split("/")
@@ -50,7 +50,7 @@ class CommitStatus(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 def _split(url: str) -> SplitResult:
-    """Split the repository's URL. For an SSH address, split the one that it usually has on the web."""
+    """Split a repository URL into its parts. An SSH address is first converted to its usual HTTPS form."""
     ssh = parse_ssh_address(url)
     return urlsplit(url if ssh is None else f"https://{ssh.host}/{ssh.path.lstrip('/')}")
 
@@ -61,5 +61,5 @@ def _server(url: str) -> str:
 
 
 def _path(url: str) -> str:
-    """``user/repo`` for ``https://github.com/user/repo.git``."""
+    """Return the repository path: ``user/repo`` for ``https://github.com/user/repo.git``."""
     return _split(url).path.strip("/").removesuffix(".git")

@@ -1,4 +1,4 @@
-"""Config files: text or bytes that containers read as files or variables. They are stored in plain form."""
+"""Config files: text or bytes that containers read as files or variables. They are stored unencrypted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks of the texts in a container's spec. Errors are pairs of field and message."""
+"""Validation of image names and environment variables in container specs. Errors are (field, message)."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from collections.abc import Iterator, Mapping
 
 
 def make_image_pattern(character: str = "[A-Za-z0-9._-]") -> str:
-    """Return a pattern for ``[HOST[:PORT]/]PATH[:TAG][@DIGEST]``, whose words consist of `character`."""
+    """Return a regex for ``[HOST[:PORT]/]PATH[:TAG][@DIGEST]``, with components made of `character`."""
     word = f"(?:{character})+"
     host = rf"(?:{word}|\[[0-9A-Fa-f:]+\]):[0-9]+/"
     return rf"^(?![._-])(?:{host})?{word}(?:/{word})*(?::{word})?(?:@[a-z0-9]+:[0-9a-f]+)?\Z"
 
 
 def image_problems(field: str, image: str) -> Iterator[tuple[str, str]]:
-    """Errors in the name of an image. Whether the image exists is not checked."""
+    """Yield an error if the image name is malformed. Does not check whether the image exists."""
     if not image.isprintable() or any(character.isspace() for character in image):
         yield field, f"expected the name of an image such as nginx:1.27, got {image!r}"
 
 
 HIDDEN = "<hidden>"
-"""What clients who may only read see as the value of an environment variable."""
+"""The placeholder that read-only users see instead of an environment variable's value."""
 
 
 def env_problems(field: str, env: Mapping[str, str]) -> Iterator[tuple[str, str]]:

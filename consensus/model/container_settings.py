@@ -1,5 +1,6 @@
-"""The settings that every container of a replica can have. Names and meanings are those of compose files, if they have
-the setting.
+"""The settings available for every container of a replica.
+
+Where compose files have the same setting, the name and meaning are the same.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class LogRotation(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
 
 _HIGHEST = 2**63 - 1
 CHECKS = ("health_check", "startup_check", "readiness_check", "post_start", "pre_stop")
-"""The fields of checks and actions."""
+"""The names of the fields that hold health checks and lifecycle actions."""
 
 
 class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -137,7 +138,7 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return bool(self.secrets or self.configs or self.data_directories)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Checks beyond the types: pairs of field path and what was expected there."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         for name, parse in (
             ("group_add", group),
             ("cap_add", capability),
@@ -176,9 +177,9 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
             yield "memswap_limit", "expected at least `resources.memory_limit`, which must be set, too"
 
     def check_problems(self, *, has_tcp_port: bool, port_names: Collection[str] = ()) -> Iterator[tuple[str, str]]:
-        """The errors in the checks and actions, as pairs of field path and message.
+        """Yield the errors in the health checks and lifecycle actions, as (field path, message).
 
-        `has_tcp_port` says whether probes may leave out their port, and `port_names` are the names that it may have.
+        If `has_tcp_port` is true, probes may omit their port. `port_names` lists the port names that probes may use.
         """
         for name in CHECKS:
             given: HealthCheck | LifecycleAction | None = getattr(self, name, None)
@@ -197,7 +198,7 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 def _check_device(text: str) -> None:
-    """Raises ValueError."""
+    """Raise ValueError unless `text` is a host device mapping or a CDI device name."""
     if is_cdi_name(text):
         return
     if "=" in text and not text.startswith("/"):
@@ -206,7 +207,7 @@ def _check_device(text: str) -> None:
 
 
 def _exceeds(soft: int, hard: int) -> bool:
-    """-1 is unlimited."""
+    """Return whether the soft limit exceeds the hard limit, where -1 means unlimited."""
     return hard != -1 and (soft == -1 or soft > hard)
 
 

@@ -1,6 +1,6 @@
-"""Reads the settings of containers that have a syntax of their own. The spellings are Docker's.
+"""Parsers for container settings with their own syntax, such as devices and capabilities.
 
-The functions raise ValueError with what was expected.
+The syntax is Docker's. On invalid input, the functions raise a ValueError that describes the expected form.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CAPABILITIES = frozenset((
     "SETGID", "SETPCAP", "SETUID", "SYSLOG", "SYS_ADMIN", "SYS_BOOT", "SYS_CHROOT", "SYS_MODULE", "SYS_NICE",
     "SYS_PACCT", "SYS_PTRACE", "SYS_RAWIO", "SYS_RESOURCE", "SYS_TIME", "SYS_TTY_CONFIG", "WAKE_ALARM",
 ))  # fmt: skip
-"""capabilities(7), without the prefix ``CAP_``."""
+"""The Linux capabilities from capabilities(7), without the prefix ``CAP_``."""
 ULIMITS = frozenset((
     "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile", "nproc", "rss", "rtprio",
     "rttime", "sigpending", "stack",
@@ -43,7 +43,7 @@ _SYSCTL = re.compile(r"[a-zA-Z0-9_-]+(\.[a-zA-Z0-9_-]+)+")
 
 
 class Device(Struct, frozen=True):
-    """A device of the node in a container. `permissions` are some of r (read), w (write) and m (mknod)."""
+    """A host device mapped into a container. `permissions` combines r (read), w (write) and m (mknod)."""
 
     host_path: str
     container_path: str
@@ -51,7 +51,7 @@ class Device(Struct, frozen=True):
 
 
 def capability(text: str) -> str:
-    """The name without prefix, or ALL: ``net_admin`` and ``CAP_NET_ADMIN`` are both NET_ADMIN."""
+    """Normalize a capability name, or ALL: ``net_admin`` and ``CAP_NET_ADMIN`` both become NET_ADMIN."""
     name = text.strip().upper().removeprefix("CAP_")
     if name != ALL and name not in CAPABILITIES:
         raise ValueError(f"expected a capability such as NET_ADMIN, or ALL, got {text!r}")
@@ -75,7 +75,7 @@ def ulimit_name(text: str) -> str:
 
 
 def user(text: str) -> str:
-    """A name or number, also with a group."""
+    """Validate a user name or ID, optionally followed by ``:GROUP``."""
     return _matching(_USER, text, "a user such as 999, 999:999 or postgres")
 
 
@@ -88,7 +88,7 @@ def host_name(text: str) -> str:
 
 
 def host_address(text: str) -> str:
-    """An address for /etc/hosts, or HOST_GATEWAY."""
+    """Validate an IP address for /etc/hosts, or the value HOST_GATEWAY."""
     return text if text == HOST_GATEWAY else _address(text, f"an IP address or {HOST_GATEWAY}")
 
 
@@ -97,7 +97,7 @@ def resolver(text: str) -> str:
 
 
 def search_domain(text: str) -> str:
-    """A domain, or ``.`` for none."""
+    """Validate a DNS search domain, or ``.`` for none."""
     return text if text == "." else _matching(_HOST_NAME, text.rstrip("."), "a domain")
 
 
@@ -106,7 +106,7 @@ def resolver_option(text: str) -> str:
 
 
 def sysctl_scope(name: str) -> Literal["network", "ipc"]:
-    """The namespace that has this kernel parameter. All others belong to the whole node."""
+    """Return the Linux namespace that a sysctl belongs to. Raises ValueError for node-wide sysctls."""
     if _SYSCTL.fullmatch(name):
         if name.startswith("net."):
             return "network"
@@ -119,7 +119,7 @@ def sysctl_scope(name: str) -> Literal["network", "ipc"]:
 
 
 def security_option(text: str) -> tuple[str, str]:
-    """The name and value of an option of ``docker run --security-opt``, which may be separated by ``=`` or ``:``."""
+    """Parse a ``docker run --security-opt`` option into (name, value). The separator is ``=`` or ``:``."""
     name, _, value = re.sub("[:=]", "\0", text, count=1).partition("\0")
     match name:
         case "no-new-privileges" if value in ("", "true", "false"):
@@ -158,6 +158,6 @@ def _address(text: str, expected: str) -> str:
 
 
 def unreadable_items(path: str, parse: Callable[[Any], object], values: Iterable[object]) -> Iterator[tuple[str, str]]:
-    """The problems at ``path[0]`` and so on, where `parse` rejects a value."""
+    """Yield an error at ``path[i]`` for each of the `values` that `parse` rejects."""
     for i, value in enumerate(values):
         yield from unreadable(f"{path}[{i}]", parse, value)

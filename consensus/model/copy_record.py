@@ -1,14 +1,16 @@
-"""The records of the copies of local volumes' data that are volumes of a node's engine.
+"""Records of the physical copies of local volumes. Each copy is a volume in a node's container engine.
 
-The read-only copies that follow a writer are mirrors: see volume_group.py.
+Read-only copies that replicate from a writer are mirrors, and are recorded in volume_group.py instead. A copy recorded
+here is in one of three states:
 
-live        containers on its node mount it. A volume has one, and one more for each further node of a global app.
-kept        nothing mounts it any more, and no user has deleted it. It stays until a user restores or deletes it,
-            unless it is only there to undo a user's order (`Undo`), or a failover has replicated all of it.
-discarded   its node may remove it: a user has deleted it, or its data has moved to another node.
+    live: containers on its node mount it. A volume has one live copy, or one per node for a global app.
+    kept: no longer mounted, but retained until a user restores or deletes it. It expires automatically only if it
+        exists just to undo a user's operation (`Undo`), or if a failover had replicated all of it.
+    discarded: its node may remove it, because a user deleted it or its data has moved to another node.
 
-The engine's name of a copy is its identity. A name is given once, so a copy that has vanished is never mistaken for a
-new one. Versions before feature level 4 derived the name from cluster, node and volume alone; such copies keep it.
+A copy is identified by its volume name in the engine. Names are never reused, so a copy that has vanished is never
+mistaken for a new one. Before feature level 4, the name was derived only from cluster, node and volume; those copies
+keep their names.
 """
 
 from __future__ import annotations
@@ -21,9 +23,9 @@ from msgspec import Struct
 from consensus.model.namespace import word
 
 _LONGEST_STEM = 110
-"""The process engine takes names of up to 128 characters."""
+"""The maximum length of a name without its hash suffix. The process engine allows 128 characters in all."""
 _POOLED = "hivemind_pool-"
-"""All other names begin with ``hivemind-``."""
+"""The name prefix of copies in a storage pool. All other names begin with ``hivemind-``."""
 
 KeptReason = Literal["replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster", "newer"]
 REASONS: dict[KeptReason, str] = {
@@ -39,12 +41,15 @@ REASONS: dict[KeptReason, str] = {
 
 
 def legacy_name(cluster_id: str, node_id: str, volume: str) -> str:
-    """The engine's name for a volume below feature level 4. Node `a-b` with `c` and node `a` with `b-c` collide."""
+    """Return the engine volume name used below feature level 4.
+
+    These names can collide: node `a-b` with volume `c` gets the same name as node `a` with volume `b-c`.
+    """
     return f"hivemind-{cluster_id[:12]}-{node_id}-{word(volume)}"
 
 
 def unique_name(cluster_id: str, node_id: str, volume: str, seed: str, *, pooled: bool = False) -> str:
-    """The engine's name for a new copy. It differs if any argument differs, also where case is ignored."""
+    """Return the engine volume name for a new copy. Different arguments give different names, even ignoring case."""
     digest = hashlib.sha256("\0".join((cluster_id, node_id, volume, seed)).encode()).hexdigest()[:16]
     stem = legacy_name(cluster_id, node_id, volume)
     if pooled:
@@ -62,16 +67,18 @@ def live_id(volume: str, node_id: str) -> str:
 
 
 def copy_id(engine_name: str) -> str:
-    """The id of a kept or discarded copy. Nodes that share an engine arrive at the same one."""
+    """Return the ID of a retained or discarded copy. Nodes that share an engine compute the same ID."""
     return hashlib.sha256(engine_name.encode()).hexdigest()[:12]
 
 
 class DumpLoad(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A dump that is being loaded in the app `app`, a bare name. The record outlasts the daemon that loads it.
+    """A database dump that is being restored into `app` (an unqualified name).
+
+    The record survives a restart of the daemon that loads the dump.
 
     Attributes:
-        preset: the commands that load it; "" for a user's own.
-        undo_id: the kept copy with the data from before; "" if there was no room for one.
+        preset: the preset whose commands load the dump; "" for a user's own commands.
+        undo_id: the retained copy with the previous data; "" if there was no space for one.
     """
 
     backup: str
@@ -81,19 +88,19 @@ class DumpLoad(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_atomic(self) -> bool:
-        """Whether the database has either all of its old or all of its new data, wherever the load ends."""
+        """Whether an interrupted load leaves the database with either all of its old data or all of its new data."""
         return self.preset in ("postgres", "redis")
 
 
 class LiveCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The data that containers on `node_id` get when they mount `volume`.
+    """The copy that containers on `node_id` get when they mount `volume`.
 
     Attributes:
-        engine_name: "" if no volume of the engine can be this copy.
-        line: names the history of the data, which a move continues, and a restore or a reset begins anew. Backups
-            carry it. It is "" for data from before feature level 4.
-        status: `new` until the node has created the copy; only then may it do so. Containers start only on a copy that
-            is `present`. It is `missing` while the node does not find it.
+        engine_name: the volume's name in the container engine; "" if no engine volume can be this copy.
+        line: the lineage ID of the data. A move preserves it, and a restore or a reset starts a new lineage. Backups
+            record it. It is "" for data from before feature level 4.
+        status: `new` until the node has created the copy, which it may do only in this state. Containers start only on
+            a copy that is `present`. It is `missing` while the node cannot find it.
     """
 
     id: str
@@ -106,7 +113,7 @@ class LiveCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class CopySize(Struct, frozen=True):
-    """The contents of a copy. `changed_at_s` is the newest modification in it, in Unix seconds."""
+    """The size and file count of a copy. `changed_at_s` is its latest modification time, in Unix seconds."""
 
     size_bytes: int
     files: int
@@ -114,14 +121,15 @@ class CopySize(Struct, frozen=True):
 
 
 class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The order of a user that has replaced the data of a kept copy.
+    """The user operation that replaced a volume's data, and that a retained copy can undo.
 
     Attributes:
-        cause: the order, as in "the rollback to snapshot monday".
-        index: the log index of the order; `volume undo` takes the highest. 0 if it must not take this copy.
-        expires: whether the copy is deleted after `volumes.undo_s`. One that nobody could look at does not expire.
-        is_sync: whether the order was a deploy of a folder. Those are frequent, so they push out only each other.
-        is_partial: whether the copy has only the files that the order changed. It never becomes a volume's data.
+        cause: a description of the operation, such as "the rollback to snapshot monday".
+        index: the operation's Raft log index. `volume undo` uses the copy with the highest index, and never one with 0.
+        expires: whether the copy is deleted after `volumes.undo_s`. A copy that nobody could inspect does not expire.
+        is_sync: whether the operation was a deploy of a folder. These are frequent, so their copies evict only each
+            other.
+        is_partial: whether the copy has only the files that the operation changed. It never becomes a volume's data.
     """
 
     cause: str
@@ -132,12 +140,12 @@ class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Comparison(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The numbers of files by which a former writer's data differs from the replica that took over.
+    """The differences, as file counts, between a former writer's data and the replica that took over.
 
     Attributes:
-        missing: files that only the former writer has.
+        missing: the number of files that only the former writer has.
         is_identical: whether all files were compared, and none ever differed.
-        problem: why nothing is known.
+        problem: why the comparison could not be made.
     """
 
     missing: int = 0
@@ -152,13 +160,13 @@ class Comparison(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class FailoverBase(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The data with which a replica took over from a kept copy.
+    """The state of the data at a failover, against which the former writer's retained copy is compared.
 
     Attributes:
-        key, snapshot: name the promoted snapshot among the rounds of the former writer.
+        key, snapshot: identify the promoted snapshot among the former writer's replication rounds.
         line: the `LiveCopy.line` of the volume after the failover.
         databases: the data directories of the databases that lost no acknowledged commit. They are not compared.
-        kept_responses: whether the replica had every write that a durable response acknowledged; from level 7.
+        kept_responses: whether the replica had every write that a durable response acknowledged; from feature level 7.
     """
 
     key: str
@@ -169,12 +177,12 @@ class FailoverBase(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Data that was once that of `volume`, which may no longer exist.
+    """A retained copy: former data of `volume` that is no longer mounted. The volume may have been deleted.
 
     Attributes:
-        found: whether the node has reported the copy. Until then the cluster only expects it there.
-        size: None until it is found, and if the daemon cannot read the engine's files.
-        comparison: with `base`; None until the node has made it.
+        found: whether the node has reported the copy. Until then the cluster only expects it to be there.
+        size: None until the copy is found, and if the daemon cannot read the engine's files.
+        comparison: the result of comparing the copy with `base`; None until the node has done so.
     """
 
     id: str
@@ -201,10 +209,10 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DiscardedCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The order to remove a copy. The row stays until the node reports that the copy is gone.
+    """A request for a node to remove a copy. The row stays until the node reports that the copy is gone.
 
-    `moved`: no user gave the order, so the node follows it only if it has sent the whole copy and knows that nothing
-    has written to it since.
+    `moved` is true if the request comes from a volume move and not from a user. The node then removes the copy only if
+    it has transferred all of it and knows that nothing has written to it since.
     """
 
     id: str
@@ -216,14 +224,14 @@ class DiscardedCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class CopyName(Struct, frozen=True):
-    """A copy of `volume` in a node's report."""
+    """Identifies a copy of `volume` in a node's report."""
 
     volume: str
     engine_name: str
 
 
 class FoundCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A copy that a node has, and that is neither live nor to be removed."""
+    """A copy that a node has found, and that is neither live nor discarded."""
 
     volume: str
     namespace: str

@@ -1,4 +1,4 @@
-"""The secrets and configs that one container mounts, and the errors in their settings."""
+"""Listing and validation of the secrets and config files that a container mounts."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ SIGNALS = frozenset(
     )
     for name in names.split()
 )
-"""Those of Linux. The module `signal` has those of this machine, which may be a laptop with Windows."""
+"""The Linux signal names. The `signal` module is not used, because this code may run on Windows."""
 
 
 def mounted(settings: ContainerSettings) -> Iterator[tuple[DataKind, DataMount]]:
-    """All secrets and configs of the container."""
+    """Yield (kind, mount) for each secret and config file of the container."""
     for secret in settings.secrets:
         yield "secret", secret
     for config in settings.configs:
@@ -31,7 +31,7 @@ def mounted(settings: ContainerSettings) -> Iterator[tuple[DataKind, DataMount]]
 def data_problems(
     settings: ContainerSettings, variables: Collection[str], mount_paths: Collection[str]
 ) -> Iterator[tuple[str, str]]:
-    """Errors in the secrets and configs of a container, as pairs of field and message.
+    """Yield the errors in a container's secret and config mounts, as (field, message).
 
     `variables` and `mount_paths` are the names in the container's `env` and the paths of its volumes.
     """
@@ -57,13 +57,16 @@ def data_problems(
     for i, directory in enumerate(settings.data_directories):
         for j, name in enumerate(directory.empty):
             field, path = f"data_directories[{i}].empty[{j}]", f"{normal(directory.mount_path)}/{name}"
-            # A directory counts as a file in it, which no file may be above.
+            # Represent a directory by a dummy file inside it, so that a file at or above its path conflicts.
             files.setdefault(f"{path}." if name.endswith("/") else path, field)
     yield from _nested_files(files)
 
 
 def _nested_files(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Errors for files below other files. `fields` has the field of each path; the later field gets the error."""
+    """Yield an error for each file whose path is below another file.
+
+    `fields` maps each path to the field that defines it. The error is reported at the later field.
+    """
     position = {path: i for i, path in enumerate(fields)}
     for pair in pairwise(sorted(fields, key=lambda path: f"{path}/")):
         if pair[1].startswith(f"{pair[0]}/"):

@@ -1,4 +1,7 @@
-"""Where the official images of database servers write their data, given the `VOLUME` paths that identify them."""
+"""Knowledge of where official database images write their data, used to detect misplaced volume mounts.
+
+The images are recognised by their `VOLUME` paths.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from consensus.model.mounts import normal
 from consensus.model.side_container import SideContainer
 
 _POSTGRES = ("/var/lib/postgresql", "/var/lib/postgresql/data")
-"""The `VOLUME` of PostgreSQL from version 18 on, and before."""
+"""The `VOLUME` paths of the PostgreSQL image: from version 18 on, and before version 18."""
 _MONGO_CONFIG = "/data/configdb"
 _DATA_PATHS = (*_POSTGRES, "/var/lib/mysql", "/data/db")
 
@@ -18,7 +21,7 @@ def stays_unused(container: AppSpec | SideContainer, path: str) -> bool:
     """Return whether the server writes no data to its image's `VOLUME` at `path`."""
     words = list_words(container)
     if path == _MONGO_CONFIG:
-        # Only the config server of a sharded cluster uses it.
+        # Only the config server of a sharded MongoDB cluster uses this path.
         return not any("--configsvr" in word or path in word for word in words)
     if path in _POSTGRES and (own := container.env.get("PGDATA", "")).startswith("/"):
         is_mounted = any(is_within(own, each) and not is_within(path, each) for each, _ in list_mounts(container))
@@ -27,7 +30,10 @@ def stays_unused(container: AppSpec | SideContainer, path: str) -> bool:
 
 
 def find_misplaced_mount(container: AppSpec | SideContainer, path: str) -> tuple[str, str] | None:
-    """Return the path and the source of a mount that is meant for the data at `path`, and gets none of it."""
+    """Find a mount that seems intended for the data at `path`, but would receive none of it.
+
+    Returns (mount path, source), or None.
+    """
     if path not in _DATA_PATHS:
         return None
     settings = " ".join([*list_words(container), *container.env.values()])

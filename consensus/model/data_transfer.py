@@ -1,8 +1,9 @@
-"""Transfers: a replica's own files move into the new volumes that an update mounts over them.
+"""Data transfers, which preserve a container's files when an update mounts a new volume over them.
 
-The update binds the volumes to the replica's node, and stores a `DataTransfer`. No container mounts them until the
-node has stopped the old container and copied its files. The invariant is that the node never removes the old container
-while its transfer is `pending` or `copied`. So a rollback can start that container again, with all its files.
+The update binds the volumes to the replica's node, and stores a `DataTransfer`. No container mounts the volumes until
+the node has stopped the old container and copied its files into them. The invariant is that the node never removes the
+old container while its transfer is `pending` or `copied`. A rollback can therefore start that container again, with all
+its files.
 """
 
 from __future__ import annotations
@@ -13,10 +14,10 @@ from msgspec import Struct
 
 
 class TransferredPath(Struct, frozen=True):
-    """A directory of the old container, and the volume that gets its files.
+    """A directory of the old container, and the volume that receives its files.
 
-    `line` is that of the volume's empty `LiveCopy`. If it is None or has changed, the volume has other data. That
-    stays, and the files become a kept copy.
+    `line` is the lineage ID of the volume's empty `LiveCopy`. If it is None or has changed, the volume already has
+    other data. That data is left alone, and the container's files are saved as a retained copy instead.
     """
 
     path: str
@@ -25,13 +26,13 @@ class TransferredPath(Struct, frozen=True):
 
 
 class DataTransfer(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The transfer from the main container of the replica `task_id`.
+    """A transfer of files from the main container of the replica `task_id` into new volumes.
 
     Attributes:
         skipped: the paths of other mounts, whose files are not the container's own.
-        status: `pending` until the files are in the volumes; the row then even outlasts a task whose node is lost.
-            `copied` while the stopped container is kept for a rollback. `reverted` after the replica has returned to
-            its own files, so that the volumes have at most an outdated copy.
+        status: `pending` until the files are in the volumes; a pending row is kept even if the task's node is lost.
+            `copied` while the stopped container is kept for a rollback. `reverted` after the replica has gone back to
+            its own files, so that the volumes hold at most an outdated copy.
     """
 
     task_id: str
@@ -47,5 +48,5 @@ class DataTransfer(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def only_keeps(self) -> bool:
-        """Whether all files become kept copies, so that no successor waits for them."""
+        """Whether all files go to retained copies, so that the new replica need not wait for the transfer."""
         return all(each.line is None for each in self.paths)

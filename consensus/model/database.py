@@ -1,9 +1,12 @@
-"""Apps whose spec has `database`: their commits are confirmed by a copy, and their WAL is archived.
+"""The state of managed PostgreSQL databases: apps whose spec has the `database` field.
 
-WAL        PostgreSQL's write-ahead log
-stream     the WAL on its way to one mirror of the database's volumes, where `pg_receivewal` stores it
-confirmed  said of a stream: the server acknowledges no commit before that mirror has it, and the mirror's copy and its
-           WAL together have all earlier commits. Only such a mirror is promoted without a person's order.
+Their commits are replicated synchronously to a mirror (a read-only copy of their volumes on another node), and their
+WAL is archived. Terms:
+
+    WAL: PostgreSQL's write-ahead log.
+    stream: the replication of the WAL to one mirror, where `pg_receivewal` stores it.
+    confirmed stream: the server acknowledges no commit before the mirror has it, and the mirror's data and WAL together
+        contain all earlier commits. Only such a mirror is promoted automatically.
 """
 
 from __future__ import annotations
@@ -22,10 +25,10 @@ UpgradeStage = Literal["checking", "converting", "starting", "checked", "complet
 POSTGRES_IMAGES = re.compile(
     r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres"
 )
-"""The last part of the repositories that hold a server. Exporters and poolers have longer names."""
+"""Matches the last path component of PostgreSQL server images. Exporters and poolers have longer names."""
 OLDEST_MAJOR = 14
 ARCHIVE_PERIOD_S = 30.0
-"""How often new commits are archived. A shorter time makes more objects, all of which a restore must list."""
+"""How often new commits are archived. A shorter period creates more objects, which a restore must all list."""
 _NUMBERED_BY_SERVER = ("postgres", "postgis")
 _MAJOR_FIRST = re.compile(r"([0-9]{1,2})(?:\Z|[.-]|alpha|beta|rc)")
 _MAJOR_ANYWHERE = re.compile(r"(?:^|[_.-])pg([0-9]{2})(?:\Z|[_.-])")
@@ -40,10 +43,10 @@ def guess_major(image: str) -> int | None:
 
 
 class ServerImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The part of an app's spec that depends on the major version.
+    """The parts of an app's spec that depend on the PostgreSQL major version.
 
     Attributes:
-        mount_path: where the volume with the data is mounted; "" leaves it where it is.
+        mount_path: the mount path of the data volume; "" keeps the current one.
     """
 
     image: str
@@ -53,12 +56,12 @@ class ServerImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DataFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a server has said about its data when it last ran.
+    """Facts about a database's data directory, as reported by the server when it last ran.
 
     Attributes:
-        directory: the data directory, from the root of `volume`; "" for the root.
-        line: the `LiveCopy.line` of the data that these facts are about.
-        superuser: the role that `initdb` has made.
+        directory: the data directory, relative to the root of `volume`; "" for the root.
+        line: the lineage ID (`LiveCopy.line`) of the data that these facts describe.
+        superuser: the role that `initdb` created.
         preloaded: the setting `shared_preload_libraries`.
     """
 
@@ -71,10 +74,10 @@ class DataFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class WalStream(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The stream to the mirror on `node_id`. It counts only while its group has this epoch.
+    """The WAL stream to the mirror on `node_id`. It is valid only while its volume group is in this `epoch`.
 
     Attributes:
-        task_id: the replica whose server sends it; "" below level 6.
+        task_id: the replica whose server sends the stream; "" below feature level 6.
     """
 
     id: str
@@ -86,12 +89,12 @@ class WalStream(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class FirstStart(Struct, frozen=True, kw_only=True):
-    """The first start of a server on converted data.
+    """The information needed for the server's first start after a major version upgrade.
 
     Attributes:
-        control_digest: of the control file of that data, before any server has opened it.
-        kept_copy: the id of the copy with the data from before.
-        major: the version of the data from before.
+        control_digest: the digest of the converted data's control file, before any server has opened it.
+        kept_copy: the ID of the retained copy with the data from before the upgrade.
+        major: the major version before the upgrade.
     """
 
     control_digest: str
@@ -100,19 +103,19 @@ class FirstStart(Struct, frozen=True, kw_only=True):
 
 
 class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The conversion of the data for another major version. Times are in Unix seconds.
+    """An upgrade of a database's data to another PostgreSQL major version. Times are in Unix seconds.
 
     Attributes:
         stage: the app runs while the upgrade is `checking`, and is stopped while it is `converting`. While it is
-            `starting`, the app has the new image and data, and returns to the old ones if the upgrade is aborted.
-        is_trial: whether it ends after the check, as `checked`.
+            `starting`, the app has the new image and data, and rolls back to the old ones if the upgrade is aborted.
+        is_trial: whether this is a dry run, which ends after the check in the stage `checked`.
         was_running: whether the app starts again at the end.
-        message: the result, or why it has failed.
-        warnings: what the upgrade drops or could not check, once the check has passed.
+        message: the result, or the reason for the failure.
+        warnings: what the upgrade drops or could not check; set once the check has passed.
         is_rehearsed: whether a trial with the same image and spec has just passed, so that the check loads no rows.
-        revision: that of the app when the upgrade began.
-        start: what the stage `starting` needs.
-        waits: which part waits for another operation, during the stage `checking`; from level 7.
+        revision: the app's revision when the upgrade began.
+        start: the information needed in the stage `starting`.
+        waits: the step that is waiting for another operation, during the stage `checking`; from feature level 7.
     """
 
     id: str
@@ -135,14 +138,17 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Database(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An app with `database`. The row outlasts that field until a node has taken its settings out of the data.
+    """The state of an app whose spec has the `database` field.
+
+    After that field is removed, the row stays until a node has removed Hivemind's settings from the data directory.
 
     Attributes:
         data: None until the server has run.
-        upgrade: the running or the last one.
-        earlier_images: by the id of a kept copy of the volume, the image that its data needs, if that is another one.
-        late_archives: by the key of a schedule whose WAL archive is late, the Unix time up to which it has all commits;
-            0 if that is not known.
+        upgrade: the current or most recent major version upgrade.
+        earlier_images: by the ID of a retained copy of the volume, the image that its data needs, if that differs from
+            the current image.
+        late_archives: by the key of each backup schedule whose WAL archive is lagging, the Unix time up to which the
+            archive has all commits; 0 if that is not known.
     """
 
     app: str

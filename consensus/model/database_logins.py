@@ -1,4 +1,4 @@
-"""The address, account and URL with which clients log in to a stack's added database."""
+"""The connection details (address, account and URL) of add-on databases, which Hivemind adds to a stack."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Engine = Literal["postgres", "mariadb", "redis"]
 
 
 class Login(Struct, frozen=True, kw_only=True):
-    """The login of an engine. `database` is "" if its URL names none."""
+    """The connection defaults of a database engine. `database` is "" if its URL has no database name."""
 
     scheme: str
     port: int
@@ -33,7 +33,7 @@ LOGINS: Mapping[Engine, Login] = {
 
 
 def name_reference(database: str) -> str:
-    """Return the name of the secret reference that stands for the password."""
+    """Return the name of the secret reference for the password of `database`."""
     return f"{PREFIX}PASSWORD_OF_{database.upper().replace('-', '_')}"
 
 
@@ -42,5 +42,5 @@ def refer_to_password(database: str) -> str:
 
 
 def make_url(database: str, engine: Engine) -> str:
-    """Return the URL with a reference in place of the password."""
+    """Return the connection URL, with a secret reference in place of the password."""
     return LOGINS[engine].make_url(database, refer_to_password(database))

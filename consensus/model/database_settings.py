@@ -1,4 +1,4 @@
-"""The images of the databases that are added to stacks: `databases.*`."""
+"""The cluster settings `databases.*`: the images of the add-on databases that users can add to stacks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _Image = Annotated[
 
 
 class DatabaseSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users. Existing databases keep their images."""
+    """The images for new add-on databases. Existing databases keep their images.
+
+    Each field is a separate cluster setting, and its description is shown to users.
+    """
 
     postgres_image: Annotated[_Image, Meta(description="the image for `database add postgres`")] = "postgres:17"
     mariadb_image: Annotated[_Image, Meta(description="the image for `database add mariadb`")] = "mariadb:11.4"

@@ -1,4 +1,4 @@
-"""The variables that a stack's added databases define, and the values of settings that name them."""
+"""The variables that a stack's add-on databases define, and the expansion of ``${NAME}`` references to them."""
 
 from __future__ import annotations
 
@@ -10,19 +10,21 @@ from consensus.model.database_logins import LOGINS, Engine, make_url, refer_to_p
 
 DATABASE_PREFIX = "HIVEMIND_DB_"
 FALLBACK_PREFIX = f"{DATABASE_PREFIX}_"
-"""Marks a URL under the name that its clients get, such as ``DATABASE_URL``.
+"""The prefix for storing a database URL as a fallback for its client variable, such as ``DATABASE_URL``.
 
-Files may have that name for another database, so the URL fills only references that have no value and no default.
+A stack's files may use that variable for another database, so the URL fills only references that have no value and no
+default.
 """
 MAX_NAMES = 20
-"""Bounds the size to which a value expands."""
+"""The maximum number of variable references in one value, which bounds its expanded size."""
 _NAME = re.compile(r"\$(?:\$|\{([A-Za-z_]\w*)\}|([A-Za-z_]\w*)|(\{))", re.ASCII)
 
 
 def map_database_variables(databases: Mapping[str, tuple[Engine, str]]) -> dict[str, str]:
-    """Return the variables, with references in place of passwords.
+    """Return the variables that the databases define, with secret references in place of passwords.
 
-    `databases` has the engine and the clients' variable of each. A variable that two of them use stays undefined.
+    `databases` maps each database name to its engine and the variable from which clients read its URL. A client
+    variable that two databases share stays undefined.
     """
     variables: dict[str, str] = {}
     uses = Counter(variable for _, variable in databases.values())
@@ -41,17 +43,17 @@ def omit_database_variables(variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def list_names(template: str) -> Iterator[str]:
-    """Yield each ``${NAME}`` or ``$NAME`` in a value, and "" for each other form that starts with ``${``."""
+    """Yield the name in each ``${NAME}`` or ``$NAME``, and "" for any other expression that starts with ``${``."""
     return (found[1] or found[2] or "" for found in _NAME.finditer(template) if found[0] != "$$")
 
 
 def look_up(name: str, variables: Mapping[str, str]) -> str | None:
-    """Return the value for a reference without a default."""
+    """Return the variable's value, or else its fallback database URL. Use only for references without a default."""
     return variables.get(name, variables.get(FALLBACK_PREFIX + name))
 
 
 def expand_names(template: str, variables: Mapping[str, str]) -> str:
-    """Return a value with the variables that it names. Unknown ones are empty, and ``$$`` is a dollar sign."""
+    """Expand the variable references in `template`. Unknown variables are empty, and ``$$`` is a dollar sign."""
 
     def fill(found: re.Match[str]) -> str:
         name = found[1] or found[2]

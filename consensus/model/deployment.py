@@ -15,7 +15,10 @@ from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate
 
 
 class DeploymentStatus(enum.StrEnum):
-    """`rolled_back` includes deployments that were cancelled, or replaced by newer ones, before they started."""
+    """The status of a deployment.
+
+    `rolled_back` includes deployments that were cancelled, or replaced by newer ones, before they started.
+    """
 
     PENDING = "pending"
     IN_PROGRESS = "in_progress"
@@ -27,7 +30,7 @@ class DeploymentStatus(enum.StrEnum):
 
     @property
     def active(self) -> bool:
-        """Whether another deployment of the same app has to wait."""
+        """Whether the deployment has started but not finished, so that others of the same app must wait."""
         return self in (self.IN_PROGRESS, self.PAUSED, self.ROLLING_BACK)
 
     @property
@@ -36,7 +39,7 @@ class DeploymentStatus(enum.StrEnum):
 
 
 class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The change of a deployment: a complete new `spec`, or single fields that replace those of the app's spec.
+    """The change that a deployment makes: a complete new `spec`, or overrides of single fields.
 
     `image_digest` and `image_architectures` are only given with `image`.
     """
@@ -51,7 +54,7 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Move(enum.StrEnum):
-    """The leader's decisions about a deployment. `HOOK` runs the next hook, `START` begins the first step."""
+    """The leader's next action on a deployment. `HOOK` runs the next hook, and `START` begins the first step."""
 
     HOOK = "hook"
     START = "start"
@@ -83,7 +86,7 @@ class FailedReplica(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Share(Struct, frozen=True):
-    """A number of replicas of one revision."""
+    """The number of replicas of one app revision."""
 
     revision: int
     replicas: int
@@ -93,28 +96,28 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An update of an app from one revision to the next.
 
     Attributes:
-        namespace: the app's, which stays known when the app is deleted.
+        namespace: the app's namespace, stored here so that it is still known after the app is deleted.
         replicas: the number of replicas after the deployment; `previous_replicas` is the number before.
-        version: counts the changes of this row. A decision that was made for an older version is refused.
+        version: incremented on each change of this row. A decision that was based on an older version is rejected.
         new_revisions: the deployed revision, or one for each variant of an A/B test until one wins.
-        in_place: whether the existing replicas stay, because the change does not concern their containers.
-        one_shot: whether new replicas may end with exit code 0. A failure is then not rolled back, because that would
-            run the old version again.
-        step: the present step, from 1; 0 before the first one and during the `pre` hook.
+        in_place: whether the existing replicas are kept, because the change does not affect their containers.
+        one_shot: whether new replicas may exit with code 0. A failure is then not rolled back, because that would run
+            the old version again.
+        step: the current step, from 1; 0 before the first step and during the `pre` hook.
         steps: the number of steps, which stays the same if the app is scaled meanwhile.
-        step_at_s: when the present step or the rollback began.
+        step_at_s: when the current step or the rollback began.
         approved_step: the last step that a user promoted.
-        promoted: whether the new spec has become the app's own.
-        forgiven: the number of failing replicas that a user accepted by a promotion.
+        promoted: whether the new spec has become the app's current spec.
+        forgiven: the number of failing replicas that a user accepted by promoting the deployment.
         hook_runs: the runs of the hooks that have started.
-        skipped_hooks: the failed hooks that a user accepted by a promotion.
+        skipped_hooks: the failed hooks that a user accepted by promoting the deployment.
         failed_replicas: some of the replicas that made the deployment fail.
-        forced: whether the rollback stops new replicas although old ones do not serve, because it took too long.
-        reason: why the leader created it; "" for a user's deployment.
-        data_versions: the newest versions of the app's secrets and configs when it began, as in `App`.
+        forced: whether the rollback took too long, and now stops new replicas even though the old ones are not serving.
+        reason: why the leader created the deployment; "" if a user did.
+        data_versions: the newest versions of the app's secrets and configs when the deployment began, as in `App`.
         stopped_at_s: when a replaced replica last finished stopping; 0 if none has, and below feature level 6.
-        serving_at_rollback: by revision, the replicas that received requests when the rollback began. They determine
-            the largest share of the rejected revisions. Empty below feature level 8.
+        serving_at_rollback: by revision, the replicas that were receiving requests when the rollback began. They cap
+            the share of the revisions being rolled back. Empty below feature level 8.
     """
 
     id: str
@@ -152,7 +155,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     serving_at_rollback: tuple[Share, ...] = ()
 
     def run_of_hook(self, name: str) -> str | None:
-        """The run of the hook; None if it has not started."""
+        """Return the run ID of the hook `name`, or None if the hook has not started."""
         return next((hook.run_id for hook in self.hook_runs if hook.name == name), None)
 
     @property
@@ -164,7 +167,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_stopping_all(self) -> bool:
-        """Whether it is in the first step of the strategy `simple`, in which the app has no replicas."""
+        """Whether the deployment is in the first step of the `simple` strategy, which stops all replicas."""
         is_forward = not self.promoted and self.status is not DeploymentStatus.ROLLING_BACK
         return isinstance(self.strategy, Simple) and self.step == 1 and is_forward
 
@@ -174,12 +177,12 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def new_revision(self) -> int:
-        """The deployed revision; after an A/B test that of the winner."""
+        """The deployed revision; after an A/B test, the winning revision."""
         return self.new_revisions[0]
 
 
 def steps_of(strategy: Strategy, replicas: int) -> int:
-    """The number of steps to replace `replicas`."""
+    """Return the number of steps that `strategy` takes to replace `replicas` replicas."""
     match strategy:
         case RollingUpdate():
             return max(1, -(-replicas // batch_size(strategy, replicas)))
@@ -194,7 +197,7 @@ def batch_size(strategy: RollingUpdate, replicas: int) -> int:
 
 
 def shares(app: App, deployment: Deployment | None) -> list[Share]:
-    """The wanted number of replicas of each revision, the newest first, without a standby set."""
+    """Return the desired replica count of each revision, newest first. Excludes a blue-green standby set."""
     replicas = app.spec.replicas
     if deployment is None or deployment.promoted or deployment.status is DeploymentStatus.ROLLING_BACK:
         return [Share(app.revision, replicas)]
@@ -208,7 +211,7 @@ def shares(app: App, deployment: Deployment | None) -> list[Share]:
     if isinstance(deployment.strategy, Simple):
         rest = 0
     elif isinstance(deployment.strategy, Canary) and replicas and not app.spec.is_global:
-        # A canary runs beside a single replica. If it replaced that one, it would get all requests.
+        # A canary runs alongside a single replica. If it replaced that replica, it would get all requests.
         rest = max(rest, deployment.step < deployment.total_steps)
     return [share for share in (*wanted, Share(app.revision, rest)) if share.replicas]
 
@@ -221,9 +224,10 @@ class RequestShare(Struct, frozen=True):
 
 
 def request_split(app: App, deployment: Deployment | None) -> dict[int, RequestShare]:
-    """The shares of new revisions, if the strategy divides requests. The present revision gets the rest.
+    """Return the traffic share of each new revision, if the strategy splits traffic.
 
-    During a rollback, these are the shares of the interrupted step, which serve as upper limits.
+    The current revision gets the rest. During a rollback, these are the shares of the interrupted step, which serve as
+    upper limits.
     """
     if deployment is None or deployment.promoted:
         return {}
@@ -241,13 +245,13 @@ def request_split(app: App, deployment: Deployment | None) -> dict[int, RequestS
 
 
 def _new_replicas(deployment: Deployment, replicas: int) -> list[int]:
-    """The wanted replicas of each new revision at the present step."""
+    """Return the desired replica count of each new revision at the current step."""
     strategy, step = deployment.strategy, deployment.step
     match strategy:
         case Simple():
             return [replicas if step >= 2 else 0]
         case RollingUpdate():
-            # If the app was scaled up meanwhile, batches become larger, and the number of steps stays.
+            # If the app was scaled up meanwhile, use larger batches so that the number of steps stays the same.
             batch = max(batch_size(strategy, replicas), -(-replicas // deployment.total_steps))
             return [min(replicas, step * batch)]
         case BlueGreen():

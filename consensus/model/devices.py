@@ -1,8 +1,9 @@
-"""GPUs and other devices with names of the Container Device Interface (CDI), and which replica gets which.
+"""The allocation of GPUs and other devices to replicas, using Container Device Interface (CDI) names.
 
-A node may offer one device under several names, and several devices under one: NVIDIA's files have ``=0``,
-``=GPU-UUID`` and ``=all``. So each name stands for *units*: the single devices, each by its first name. A replica holds
-its units alone. ``all`` holds none, and shares the devices with everybody.
+A node may offer one device under several names, and several devices under one name: NVIDIA's CDI files have ``=0``,
+``=GPU-UUID`` and ``=all``. Each name therefore maps to *units*: individual devices, each identified by its first name.
+A replica reserves its units exclusively. A request for ``all`` reserves nothing, and shares the devices with all other
+replicas.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from msgspec import Meta, Struct
 ALL: Final = "all"
 NVIDIA = "nvidia.com"
 MOST_DEVICES = 1024
-"""Names on one node."""
+"""The maximum number of device names on one node."""
 GpuCount = Annotated[int, Meta(ge=1, le=MOST_DEVICES)] | Literal["all"]
 Vendor = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9._-]*[a-z0-9])?\.[a-z]+$", max_length=253)]
 Offer = Mapping[str, Sequence[str]]
-"""The devices of a node: the units that each name stands for."""
+"""The devices that a node offers: maps each CDI name to its individual devices (units)."""
 _NAME = re.compile(r"[A-Za-z][\w.-]{0,252}/[A-Za-z][\w.-]{0,62}=[A-Za-z0-9][\w.:-]{0,252}", re.ASCII)
 _PREFERRED = (NVIDIA, "amd.com")
-"""The vendors that Docker chooses first."""
+"""The GPU vendors that Docker prefers, in order."""
 
 
 def is_cdi_name(text: str) -> bool:
@@ -32,13 +33,13 @@ def is_cdi_name(text: str) -> bool:
 
 
 class DeviceNeed(Struct, frozen=True, kw_only=True):
-    """The devices that one container of a replica asks for.
+    """The devices that one container of a replica requests.
 
     Attributes:
-        container: its name; "" for the main one.
-        names: of CDI.
-        gpus: how many GPUs it needs beside these.
-        is_init: whether it ends before the main container starts, and so can use the same GPUs.
+        container: the container's name; "" for the main container.
+        names: the requested CDI device names.
+        gpus: the number of GPUs needed in addition to the named devices.
+        is_init: whether the container exits before the main container starts, and so can use the same GPUs.
     """
 
     container: str = ""
@@ -49,11 +50,11 @@ class DeviceNeed(Struct, frozen=True, kw_only=True):
 
 
 class Holding(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The devices of one replica.
+    """The devices allocated to one replica.
 
     Attributes:
-        units: those that no other replica gets.
-        names: what the engine is asked for, by container; "" is the main one.
+        units: the individual devices reserved exclusively for this replica.
+        names: by container, the CDI names to request from the engine; "" is the main container.
     """
 
     units: tuple[str, ...] = ()
@@ -61,7 +62,7 @@ class Holding(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def choose_devices(needs: Sequence[DeviceNeed], offer: Offer, held: Set[str]) -> Holding | None:
-    """Choose the devices of a replica on a node whose units `held` are in use; None if it lacks any."""
+    """Allocate a replica's devices on a node, avoiding the units in `held`. Return None if any is unavailable."""
     named = [name for need in needs for name in need.names]
     own = {unit for name in named if not name.endswith(f"={ALL}") for unit in offer.get(name, ())}
     if any(name not in offer for name in named) or not own.isdisjoint(held):
@@ -78,7 +79,7 @@ def choose_devices(needs: Sequence[DeviceNeed], offer: Offer, held: Set[str]) ->
 
 
 def _choose_gpus(need: DeviceNeed, offer: Offer, taken: Set[str], *, preferred: Set[str]) -> list[str] | None:
-    """Choose GPUs of one vendor."""
+    """Choose the GPUs for `need`, all from one vendor. Return None if no vendor has enough available."""
     if not need.gpus:
         return []
     units = list_units(offer)
@@ -94,12 +95,12 @@ def _choose_gpus(need: DeviceNeed, offer: Offer, taken: Set[str], *, preferred: 
 
 
 def list_units(offer: Offer) -> list[str]:
-    """Return the single devices, with ``=2`` before ``=10``."""
+    """Return the individual devices in natural order, with ``=2`` before ``=10``."""
     return sorted({unit for units in offer.values() for unit in units}, key=lambda unit: (len(unit), unit))
 
 
 def describe_needs(needs: Iterable[DeviceNeed]) -> str:
-    """Return the needs in words for messages: ``2 GPUs of nvidia.com and example.com/fpga=0``."""
+    """Describe the requested devices for a message: ``2 GPUs of nvidia.com and example.com/fpga=0``."""
     words: list[str] = []
     for need in needs:
         if need.gpus:

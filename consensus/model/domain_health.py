@@ -1,4 +1,4 @@
-"""What the nodes have observed of the responses of domains."""
+"""The health of domains as observed by the nodes: which nodes serve them, and which routes fail or are slow."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ from msgspec import Struct
 
 
 class Trouble(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A route whose responses fail or are slow, as one node sees it.
+    """A route whose responses fail or are slow, as observed by one node.
 
     Attributes:
         app: the key of the route's app.
-        reason: what was seen, such as ``37 of 40 requests got a status 5xx``.
-        is_lasting: whether it has gone on for so long that people should know. Until then, it only keeps `deployments`
-            from completing.
-        deployments: the ids of those whose new replicas had just taken over from working ones when it began.
+        reason: the observation, such as ``37 of 40 requests got a status 5xx``.
+        is_lasting: whether the problem has lasted long enough to report to users. Until then, it only prevents
+            `deployments` from completing.
+        deployments: the IDs of the deployments whose new replicas had just replaced working ones when the problem
+            began.
     """
 
     node_id: str
@@ -26,7 +27,7 @@ class Trouble(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DomainHealth(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The observations of a domain. `answering` has the ids of the nodes that were seen to answer it, sorted."""
+    """The observed health of a domain. `answering` lists the sorted IDs of the nodes seen to serve it."""
 
     domain: str
     answering: tuple[str, ...] = ()
@@ -34,7 +35,7 @@ class DomainHealth(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DomainReport(Struct, frozen=True, omit_defaults=True):
-    """The part of a `DomainHealth` that is from one node. Without an answer and without troubles, it says nothing."""
+    """One node's contribution to a `DomainHealth`. If `answers` is false and there are no `troubles`, it is empty."""
 
     domain: str
     answers: bool = False

@@ -1,4 +1,4 @@
-"""What visitors of a domain see in place of its app."""
+"""The error or maintenance page that visitors of a domain see instead of its app."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ MAX_PAGE_BYTES = 48 << 10
 
 
 class DomainPage(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The page for the times when no replica answers.
+    """The page shown when no replica responds, or during maintenance.
 
     Attributes:
-        html: the owner's page; "" for the built-in one.
-        maintenance: whether all requests get the page, although replicas may run.
+        html: the owner's custom page; "" for the built-in one.
+        maintenance: whether all requests get the page, even if replicas are running.
     """
 
     html: str = ""

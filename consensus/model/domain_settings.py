@@ -14,16 +14,18 @@ from consensus.model.observability_settings import URL_PATTERN, SecretName
 API_DOMAIN = "domains.api"
 """The key of the setting with the domain of the dashboard and the API."""
 OWN_CA = "cluster"
-"""The `acme_directory` of clusters that ask no ACME server."""
+"""The `acme_directory` value that selects the cluster's own CA instead of an ACME server."""
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 _LOCAL_PROVIDERS = ("exec", "manual")
 
 
 class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users.
+    """The settings for domains and certificates.
 
-    `acme_directory` has no default, although Let's Encrypt is used then: with a server of one's own, also names that no
-    public CA signs get their certificates from there.
+    Each field is a separate cluster setting, and its description is shown to users.
+
+    `acme_directory` is empty by default, which means Let's Encrypt. Empty differs from an explicit URL: an explicitly
+    configured server is also asked for names that no public CA would sign.
     """
 
     email: Annotated[
@@ -129,7 +131,7 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     ] = ""
 
     def __post_init__(self) -> None:
-        """Raises ValueError."""
+        """Validate the settings and normalize the domain names. Raises ValueError."""
         _ = self.trusted_networks, self.resolver_addresses
         if self.dns_provider in _LOCAL_PROVIDERS:
             raise ValueError("expected a provider that runs no program and asks no person")
@@ -138,7 +140,7 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         if self.api.startswith(WILDCARD):
             raise ValueError("expected a domain without a wildcard")
         if self.base:
-            # People copy the name of the DNS record.
+            # Accept a leading wildcard, because users copy the name from their DNS record.
             name = valid_domain(ascii_domain(f"stack.{self.base.removeprefix(WILDCARD)}"))
             force_setattr(self, "base", name.removeprefix("stack."))
 
@@ -155,7 +157,7 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return self.acme_directory or LETS_ENCRYPT
 
     def orders_like(self, other: DomainSettings) -> bool:
-        """Return whether both differ only in settings on which no order of a certificate depends."""
+        """Return whether `other` differs only in settings that do not affect certificate orders."""
         return replace(self, trusted_proxies=other.trusted_proxies, api=other.api, base=other.base) == other
 
 

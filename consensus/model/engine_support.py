@@ -1,6 +1,7 @@
-"""Which settings of containers the process engine cannot honour, because its tasks share the machine's root and kernel.
+"""The container settings that the process engine does not support.
 
-Docker and Podman honour all settings.
+The process engine runs tasks as plain processes that share the machine's root file system and kernel. Docker and Podman
+support all settings.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from consensus.model.workload import WorkloadSpec
 PROCESS = "process"
 """The engine's name in `NodeFacts`."""
 WHOAMI_IMAGE = "hivemind/whoami"
-"""The only image of the process engine."""
+"""The only image that the process engine has built in."""
 _OF_CONTAINER = ("read_only", "cap_add", "cap_drop", "privileged", "security_opt", "devices", "gpus", "shm_size")
 _OF_REPLICA = ("extra_hosts", "dns", "dns_search", "dns_opt", "sysctls")
 _WITHOUT_EFFECT = ("memswap_limit", "cpuset", "oom_score_adj", "stdin_open")
@@ -23,13 +24,13 @@ _possibly_lacking = attrgetter(*_OF_CONTAINER, *_OF_REPLICA, "network_mode", "sc
 
 
 def process_lacks(spec: WorkloadSpec) -> tuple[str, ...]:
-    """The fields that are set in `spec` and have no counterpart in the process engine."""
-    # Most specs set none of them, and this runs whenever a replica is placed.
+    """Return the fields set in `spec` that prevent the process engine from running it."""
+    # Fast path: most specs set none of these fields, and this runs for every replica placement.
     return tuple(_lacking(spec)) if _needs_image(spec) or any(_possibly_lacking(spec)) else ()
 
 
 def process_ignores(spec: WorkloadSpec) -> tuple[str, ...]:
-    """The fields that are set in `spec` and have no effect in the process engine, although it runs the containers."""
+    """Return the fields set in `spec` that the process engine ignores, while still running the containers."""
     return tuple(_without_effect(spec))
 
 
@@ -46,7 +47,7 @@ def is_builtin(image: str) -> bool:
 
 
 def _needs_image(container: WorkloadSpec | SideContainer) -> bool:
-    """Whether the program to run is that of an image. The process engine runs only programs of the machine."""
+    """Return whether the container runs its image's own program. The process engine runs only host programs."""
     return not (container.command or container.args or container.entrypoint or is_builtin(container.image))
 
 

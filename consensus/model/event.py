@@ -1,4 +1,7 @@
-"""Events for clients. All nodes emit the same events, because they derive them from the same log entries."""
+"""Cluster events, which are streamed to API clients.
+
+All nodes emit the same events, because they derive them from the same Raft log entries.
+"""
 
 from __future__ import annotations
 
@@ -120,7 +123,7 @@ class EventId(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> EventId:
-        """Raises ValueError where `text` is not an event id."""
+        """Parse an event ID. Raises ValueError if `text` is malformed."""
         parts = text.split(".")
         if len(parts) != 3 or not parts[1].isdecimal() or not parts[2].isdecimal():
             raise ValueError(f"expected an event id <epoch>.<index>.<n>, got {text!r}")

@@ -1,8 +1,8 @@
-"""Limits on what a user's document may grow to while it is read.
+"""Limits on how far a user's document may expand while it is parsed, against "billion laughs" attacks.
 
-Aliases, variables, includes and ranges let a few bytes stand for gigabytes. Every reader counts what it makes against
-an `Allowance`, before it makes it. The allowances of a request also share its budget, so that many documents, or many
-passes over one, cannot multiply the limits.
+Aliases, variables, includes and ranges let a few bytes expand to gigabytes. Every parser charges its output to an
+`Allowance` (a per-document budget) before it creates that output. All allowances of one API request also share a
+request budget, so that many documents, or many passes over one document, cannot multiply the limits.
 """
 
 from __future__ import annotations
@@ -15,25 +15,28 @@ from typing import Any
 from msgspec import Struct, structs
 
 MAX_BYTES = 16 * 1024 * 1024
-"""Four times the largest request. Kubernetes stores no object above 1.5 MiB."""
+"""The maximum size of an expanded document.
+
+This is four times the largest request. Kubernetes stores no object above 1.5 MiB.
+"""
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
-"""For requests that ask many things at once: batches and GraphQL."""
+"""The maximum response size for requests that combine many queries: batches and GraphQL."""
 MAX_VALUES = 1_000_000
 MAX_REQUEST_BYTES = 6 * MAX_BYTES
 MAX_REQUEST_VALUES = 6 * MAX_VALUES
-"""A request counts its document at each stage, such as template, compose project and specs."""
+"""The per-request limits are higher because a document counts at each stage: template, compose project, specs."""
 MAX_DEPTH = 100
-"""Schemas in custom resource definitions, the deepest real documents, have about 50 levels."""
+"""The maximum nesting depth. The deepest real documents, Kubernetes CRD schemas, have about 50 levels."""
 
 
 class TooLarge(ValueError):
-    """A document exceeds a limit, which the text names."""
+    """A document exceeds an expansion limit. The message names the limit."""
 
 
 class Allowance:
-    """What is left of the limits for one document with all that it refers to.
+    """The budget of bytes and values for one document, including everything that it refers to.
 
-    `growth` says what makes this kind of document grow, such as ``aliases and variables``.
+    `growth` names the cause of expansion for error messages, such as ``aliases and variables``.
     """
 
     def __init__(self, growth: str = "aliases", *, max_bytes: int = MAX_BYTES, max_values: int = MAX_VALUES) -> None:
@@ -42,7 +45,7 @@ class Allowance:
         self._bytes = self._values = 0
 
     def spend(self, *, size: int = 0, values: int = 0) -> None:
-        """Counts `size` bytes or characters, and a number of values or equally cheap steps. Raises TooLarge."""
+        """Charge `size` bytes or characters, and `values` values or equally cheap steps. Raises TooLarge."""
         self._bytes += size
         self._values += values
         if self._bytes > self._max_bytes:
@@ -53,12 +56,12 @@ class Allowance:
             budget.spend(size=size, values=values)
 
     def spend_text(self, text: str) -> str:
-        """Counts a text that is about to be copied, and returns it. Raises TooLarge."""
+        """Charge for a string that is about to be copied, and return it. Raises TooLarge."""
         self.spend(size=len(text), values=1)
         return text
 
     def spend_tree(self, tree: Any) -> None:
-        """Counts nested mappings, lists and Structs; a part counts as often as it occurs. Raises TooLarge."""
+        """Charge for a tree of mappings, lists and Structs, counting shared parts each time. Raises TooLarge."""
         level, depth = [tree], 0
         while level:
             check_depth(depth)
@@ -79,7 +82,7 @@ _document: ContextVar[Allowance | None] = ContextVar("document_allowance", defau
 
 @contextmanager
 def limit_request() -> Iterator[None]:
-    """Give all allowances one budget, in this task and in the tasks and threads that it starts."""
+    """Apply one shared request budget to all allowances in this task, and in the tasks and threads it starts."""
     budget = Allowance("all documents of the request", max_bytes=MAX_REQUEST_BYTES, max_values=MAX_REQUEST_VALUES)
     token = _request.set(budget)
     try:
@@ -90,12 +93,15 @@ def limit_request() -> Iterator[None]:
 
 @contextmanager
 def limit_document(growth: str) -> Iterator[None]:
-    """Give a block or a synchronous function one allowance, which `get_allowance` and `spend` use. Raises TooLarge."""
+    """Set the allowance that `get_allowance` and `spend` use within a block or a synchronous function.
+
+    Raises TooLarge if the allowance is exceeded.
+    """
     allowance = Allowance(growth)
     token = _document.set(allowance)
     try:
         yield
-        # A lenient reader may have taken TooLarge for a syntax error, and skipped that part.
+        # Check again: a lenient parser may have mistaken TooLarge for a syntax error, and skipped that part.
         allowance.spend()
     finally:
         _document.reset(token)
@@ -107,18 +113,18 @@ def get_allowance(growth: str = "aliases") -> Allowance:
 
 
 def spend(*, size: int = 0, values: int = 1) -> None:
-    """Count against `get_allowance`. Raises TooLarge."""
+    """Charge the current allowance (see `get_allowance`). Raises TooLarge."""
     get_allowance().spend(size=size, values=values)
 
 
 def check_depth(depth: int) -> None:
-    """Raises TooLarge."""
+    """Raise TooLarge if `depth` exceeds the maximum nesting depth."""
     if depth > MAX_DEPTH:
         raise TooLarge(f"nested too deeply: more than the limit of {MAX_DEPTH} levels")
 
 
 def check_nesting(tree: Any) -> None:
-    """Raises TooLarge if decoded JSON is so deep that code which walks it could run out of stack."""
+    """Raise TooLarge if decoded JSON is nested so deeply that walking it could overflow the stack."""
     level, depth = [tree], 0
     while level := [child for value in level for child in _children(value) if isinstance(child, _NESTED)]:
         depth += 1

@@ -1,4 +1,7 @@
-"""What a node has found in a container. Programs decide by findings; the message of a status is for people."""
+"""Findings: machine-readable diagnoses that a node reports about a container, such as a crash loop.
+
+Code makes its decisions from findings. A task's status message is only for people.
+"""
 
 from __future__ import annotations
 
@@ -7,22 +10,31 @@ import enum
 from msgspec import Struct
 
 MOST_RESTARTS = 8
-"""With the default pauses, a program has then failed for half a minute. Some fail until their database is there."""
+"""The number of restarts after which a container is considered to have failed.
+
+With the default backoff, the program has then been failing for half a minute. This leaves time for programs that fail
+until their database is up.
+"""
 LOOPS_FROM, LOOPS_FOR_S = 2, 20.0
-"""A program that runs some seconds before each crash has failed with fewer restarts: if one comes after this time."""
+"""The crash loop thresholds for programs that run for some seconds before each crash.
+
+Such a program has failed after only `LOOPS_FROM` restarts, if a restart occurs after `LOOPS_FOR_S` seconds.
+"""
 
 
 class FindingKind(enum.StrEnum):
-    """What was found.
+    """The kinds of findings about a container.
 
-    CLOSED_PORT: nothing listens on an awaited port, and the program is not known to listen on another one.
-    SLOW_START: the port is still awaited, and the node has looked at what the program listens on meanwhile.
-    WRONG_PORT: the program has started, and listens elsewhere.
-    INFERRED_PORT: the replica waits, for a limited time, for a port that it declares or has listened on before.
-    CRASH_LOOP: the container runs between two crashes.
-    FENCED: the kernel drops the replica's packets, because a lease on its volumes has ended.
-    PENDING_CHECK: a check or `post_start` has not passed yet, or fails.
-    AWAITS_CONTAINER: the container starts after another one of its replica, which is not ready.
+    Attributes:
+        CLOSED_PORT: nothing listens on an expected port, and the program is not known to listen on another one.
+        SLOW_START: the expected port is still closed, and the node has checked which ports the program listens on so
+            far.
+        WRONG_PORT: the program has started, but listens elsewhere.
+        INFERRED_PORT: the replica waits, for a limited time, for a port that it declares or has listened on before.
+        CRASH_LOOP: the container keeps crashing, although it is running at the moment.
+        FENCED: the kernel drops the replica's packets, because a lease on its volumes has expired.
+        PENDING_CHECK: a check or `post_start` has not passed yet, or fails.
+        AWAITS_CONTAINER: the container is waiting for another container of its replica to become ready.
     """
 
     CLOSED_PORT = "closed_port"
@@ -41,7 +53,7 @@ ABOUT_PORTS = frozenset(
 
 
 class TaskFinding(Struct, frozen=True, omit_defaults=True):
-    """One finding.
+    """One diagnosis of a task's container, with its details.
 
     Attributes:
         ports: the first and last number of each range of closed ports.

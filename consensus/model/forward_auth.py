@@ -1,4 +1,4 @@
-"""Forward authentication: a server such as Authelia, Authentik or oauth2-proxy decides about each request."""
+"""Forward authentication: a server such as Authelia, Authentik or oauth2-proxy authorizes each request."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 OWN_HOST = "$host"
-"""As the host of `ForwardAuth.url`: the domain of the request."""
+"""A placeholder for the host in `ForwardAuth.url`, which stands for the request's domain."""
 SIGNIN_VARIABLES = ("scheme", "host", "http_host", "request_method", "request_uri", "escaped_request_uri")
 VARIABLE = re.compile(r"\$(\w*)")
 FRAMING_HEADERS = frozenset((
     "connection", "content-length", "expect", "host", "keep-alive", "proxy-connection", "te", "trailer", "trailers",
     "transfer-encoding", "upgrade",
 ))  # fmt: skip
-"""Headers that belong to one message or connection, and are never copied to another."""
+"""Hop-by-hop and framing headers, which are never copied from one message to another."""
 _KUBERNETES = (".svc", ".svc.cluster.local")
 _LABEL = r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?"
 _URL = re.compile(
@@ -31,12 +31,12 @@ _Names = Annotated[tuple[str, ...], Meta(max_length=100)]
 
 
 class AuthServer(Struct, frozen=True, kw_only=True):
-    """The parts of `ForwardAuth.url`.
+    """The parsed `ForwardAuth.url`.
 
     Attributes:
-        host: in lower case.
-        port: None if the URL has none.
-        target: path and query.
+        host: the host name, in lower case.
+        port: None if the URL has no port.
+        target: the path and query.
     """
 
     scheme: str
@@ -48,7 +48,8 @@ class AuthServer(Struct, frozen=True, kw_only=True):
     def is_service(self) -> bool:
         """Whether `host` names a service, and not a domain.
 
-        Only the URL decides this. Otherwise a new domain could take the place of a service, or the other way round.
+        This depends only on the URL, not on the cluster state. Otherwise a new domain could take the place of a
+        service, or the other way round.
         """
         if self.host == OWN_HOST:
             return False
@@ -58,7 +59,10 @@ class AuthServer(Struct, frozen=True, kw_only=True):
 
     @property
     def caveat(self) -> str:
-        """A warning for files of other proxies, whose server may be anywhere; "" if it is surely in the cluster."""
+        """A warning for configuration imported from other proxies, whose auth server may be outside the cluster.
+
+        It is "" if the server is certainly in the cluster.
+        """
         if self.host == OWN_HOST or self.host.endswith(_KUBERNETES) or "." not in self.host:
             return ""
         return f"the route answers 503 unless {self.host} is a service or a domain of this cluster"
@@ -101,7 +105,7 @@ class ForwardAuth(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
 
     @property
     def server(self) -> AuthServer:
-        """The parts of `url`. Raises ValueError."""
+        """The parsed `url`. Raises ValueError if it is invalid."""
         found = _URL.fullmatch(self.url)
         if found is None or not 0 < int(found["port"] or 1) < 65536:
             example = "http://authelia:9091/api/authz/forward-auth"
@@ -117,7 +121,7 @@ class ForwardAuth(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
         )
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         try:
             _ = self.server
         except ValueError as error:

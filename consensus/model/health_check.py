@@ -12,18 +12,21 @@ from consensus.model.quantity import Duration, duration_problems, duration_s
 
 PORT_NAME_PATTERN = r"^[0-9]*[a-z]([a-z0-9-]*[a-z0-9])?$"
 PortName = Annotated[str, Meta(pattern=PORT_NAME_PATTERN, max_length=63)]
-"""It has a letter, so that it is no number, and no dots, so that it fits into SRV names: ``_http._tcp.web``."""
+"""A port name.
+
+It must have a letter, to distinguish it from a number, and no dots, so that it fits into SRV names: ``_http._tcp.web``.
+"""
 ProbePort = Annotated[int, Meta(ge=1, le=65535)] | PortName
 Command = Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)]
 NO_PORT = "required, since there is no tcp port in `ports`"
 ANY_GOOD_STATUS = "200-399"
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")
-"""A token of RFC 9110."""
+"""A valid HTTP header name: a token as defined in RFC 9110."""
 _HEADER_VALUE = re.compile(r"[\t -~]*")
 
 
 def status_ranges(value: int | str) -> list[tuple[int, int]]:
-    """Parse HTTP statuses such as ``204``, ``200-399`` or ``200,301-302`` into the first and last of each range.
+    """Parse HTTP statuses such as ``204``, ``200-399`` or ``200,301-302`` into inclusive ranges.
 
     Raises:
         ValueError: `value` has another form, or a status that is not from 100 to 599.
@@ -118,9 +121,9 @@ class HealthCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
         return duration_s(self.start_period)
 
     def problems(self, *, has_tcp_port: bool) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message.
+        """Yield the validation errors that the types cannot catch, as (field path, message).
 
-        `has_tcp_port` says whether the app has a port that is probed by default.
+        `has_tcp_port` says whether the app has a TCP port that probes can use by default.
         """
         kinds = [name for name in ("command", "http", "tcp", "grpc") if getattr(self, name) is not None]
         if self.disable and kinds:
@@ -150,7 +153,7 @@ class LifecycleAction(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout: Duration | None = None
 
     def problems(self, *, has_tcp_port: bool) -> Iterator[tuple[str, str]]:
-        """As `HealthCheck.problems`."""
+        """Yield the validation errors, as `HealthCheck.problems` does."""
         if (self.command is None) is (self.http is None):
             given = "none of them" if self.command is None else "both"
             yield "", f"expected one of command and http, got {given}"

@@ -14,8 +14,9 @@ from consensus.model.run import RunPolicy
 
 
 class Hook(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A command in its own container, alongside the replicas, with the new spec's environment and volumes. A `rollback`
-    hook uses the old spec.
+    """A command that a deployment runs in its own container, alongside the replicas.
+
+    It gets the new spec's environment and volumes. A `rollback` hook uses the old spec.
 
     Attributes:
         command: a shell string or an argument list.
@@ -46,8 +47,9 @@ class Hook(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
 
 class Hooks(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Commands that a deployment runs. If `pre` or `post` fails, the deployment fails. A failed `rollback` is only
-    reported.
+    """The commands that a deployment runs before its changes, after them, and after a rollback.
+
+    If `pre` or `post` fails, the deployment fails. A failed `rollback` is only reported.
 
     Attributes:
         pre: runs before the first replica changes.
@@ -60,7 +62,7 @@ class Hooks(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_
     rollback: Hook | None = None
 
     def named(self, name: str) -> Hook | None:
-        """The hook `pre`, `post` or `rollback`."""
+        """Return the hook named `pre`, `post` or `rollback`, or None if it is not set."""
         hook: Hook | None = getattr(self, name)
         return hook
 

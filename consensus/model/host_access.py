@@ -1,6 +1,6 @@
-"""Which settings of containers give them power over their node.
+"""Detection of container settings that grant access to the host, such as bind mounts or `privileged`.
 
-The line is that of Kubernetes' Pod Security Standard "baseline": https://kubernetes.io/docs/concepts/security/
+The criteria follow Kubernetes' "baseline" Pod Security Standard: https://kubernetes.io/docs/concepts/security/
 """
 
 from __future__ import annotations
@@ -15,10 +15,15 @@ from consensus.model.node import Node
 from consensus.model.workload import WorkloadSpec
 
 DELEGATED_LABEL = "hivemind.delegated"
-"""With the value ``true``, all who may change an app or job may do so although it has power over its node."""
+"""The label that delegates an app or job with host access to ordinary users.
+
+If its value is ``true``, everyone with permission to change the app or job may do so despite its host access.
+"""
 TRUST_LABEL = "hivemind.trusts"
-"""The label of a node with the process engine that names the namespaces whose users may run commands on it:
-``shop+blog``, or ``*`` for all."""
+"""The node label that lists the namespaces whose users may run commands on a process engine node.
+
+The value has the form ``shop+blog``, or ``*`` for all namespaces.
+"""
 
 _HARMLESS = frozenset((
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "SETFCAP",
@@ -26,11 +31,11 @@ _HARMLESS = frozenset((
 ))  # fmt: skip
 """Capabilities that the engine gives to every container."""
 _RESTRICTIONS = ("no-new-privileges",)
-"""Security options that only take rights away."""
+"""Security options that only remove privileges."""
 
 
 def host_access(spec: WorkloadSpec) -> dict[str, Any]:
-    """The values of these settings in a valid `spec`, by field path. Empty if its containers are confined."""
+    """Return the settings of a valid `spec` that grant host access, by field path. Empty if there are none."""
     return {path: value for path, value in _settings(spec) if value}
 
 
@@ -56,7 +61,7 @@ def added_capabilities(names: Iterable[str]) -> list[str]:
 
 
 def loosening_options(options: Iterable[str]) -> list[str]:
-    """The security options that can give containers more rights."""
+    """Return the security options that can give a container additional privileges."""
     return [option for option in options if not option.startswith(_RESTRICTIONS)]
 
 
@@ -65,11 +70,11 @@ def is_delegated(spec: WorkloadSpec) -> bool:
 
 
 def is_open_to_roles(node: Node, namespace: str) -> bool:
-    """Whether the node runs what users write whose rights are limited to namespaces, in `namespace`."""
+    """Return whether the node may run workloads in `namespace` from users with namespace-scoped permissions."""
     return node.facts.engine != PROCESS or trusts(node, namespace)
 
 
 def trusts(node: Node, namespace: str) -> bool:
-    """Return whether an admin trusts the users of `namespace` with the node's machine."""
+    """Return whether an admin has allowed the users of `namespace` to run commands on the node's host."""
     trusted = node.all_labels.get(TRUST_LABEL, "").replace(",", "+").split("+")
     return namespace in trusted or "*" in trusted

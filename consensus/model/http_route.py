@@ -1,4 +1,4 @@
-"""Routes: the domains and paths under which HTTP clients reach an app on ports 80 and 443 of every node."""
+"""HTTP routes: the domains and paths at which clients reach an app, on ports 80 and 443 of every node."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ AUTO = "auto"
 OFF = "off"
 WILDCARD = "*."
 LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
-"""HAProxy counts milliseconds in 31 bits."""
+"""HAProxy stores timeouts as a 31-bit number of milliseconds."""
 NO_TIMEOUT = "24d"
-"""The `timeout` of routes whose source has no limit."""
+"""The `timeout` for routes imported from a configuration that has no time limit."""
 _DEFAULT_HOLD = "60s"
 _LONGEST_HOLD_S = 3600
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
@@ -39,7 +39,7 @@ _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
 _SHORT_FORM = re.compile(r"(?:(https?)://)?([^/=:\s]+)(/[^\s]*?)?(?:=([a-z0-9-]+))?")
 MAX_PATTERNS = 16
-"""Of the rewrites of a route, and of its redirects."""
+"""The maximum number of rewrites per route. The same limit applies to redirects."""
 _OF_REPLICAS = (
     "durable_responses",
     "port",
@@ -55,7 +55,7 @@ _OF_REPLICAS = (
 
 
 class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An HTTP redirect. A string is short for `to`.
+    """An HTTP redirect. A plain string is shorthand for a redirect with only `to` set.
 
     Attributes:
         to: an address such as ``https://www.example.com``.
@@ -69,7 +69,10 @@ class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
     keep_path: bool = True
 
     def of_path(self, path: str) -> Redirect:
-        """The redirect of an `exact` route to `path` that appends `path` also if `to` has one."""
+        """Return the redirect for an `exact` route at `path`, with `path` appended to `to` if `keep_path` is set.
+
+        Otherwise an exact route would not append the request's path to a target that already has a path.
+        """
         return replace(self, to=self.to.rstrip("/") + path) if self.keep_path else self
 
 
@@ -105,7 +108,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             restarted, moved or failed over. With ``0s``, requests never wait.
         headers: request and response headers to set or remove.
         cors: cross-origin resource sharing: which other sites may call the route from a browser.
-        rate_limit: the most requests that one client address may send.
+        rate_limit: the maximum rate of requests that one client address may send.
         redirects: regular expressions for URLs to redirect. The first one that changes the URL applies.
         rewrites: regular expressions that change the path for replicas, in turn, after a prefix has been stripped.
     """
@@ -138,21 +141,25 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     rewrites: Annotated[tuple[PathRewrite, ...], Meta(max_length=MAX_PATTERNS)] = ()
 
     def __post_init__(self) -> None:
-        """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
+        """Normalize the fields so that equivalent routes compare equal.
+
+        Invalid values are left unchanged for `problems` to report.
+        """
         force_setattr(self, "domain", ascii_domain(self.domain))
         force_setattr(self, "path", (self.path if self.exact else self.path.rstrip("/")) or "/")
         if self.hold_timeout == _DEFAULT_HOLD:
-            # msgspec omits a default only by identity, and nodes of level 5 stop at an entry that has this field.
+            # msgspec omits a default value only if it is the identical object, and nodes at feature level 5 stop
+            # applying the log at an entry that contains this field.
             force_setattr(self, "hold_timeout", _DEFAULT_HOLD)
 
     @property
     def key(self) -> tuple[str, str, bool]:
-        """What belongs to one app at a time: the domain, the path, and whether the route is `exact`."""
+        """The domain, path and `exact` flag. Only one app at a time may own this combination."""
         return self.domain, self.path, self.exact
 
     @property
     def stripped(self) -> str:
-        """The beginning of paths that replicas do not get; "" for none."""
+        """The path prefix that is removed before a request is forwarded, or "" if there is none."""
         return self.path if self.strip_path and self.path != "/" else self.strip_prefix
 
     @property
@@ -161,7 +168,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def login_groups(self) -> tuple[str, ...]:
-        """The groups that the cluster's login admits; none if the route does not have that login."""
+        """The user groups allowed by the cluster's built-in login. Empty if the route does not use that login."""
         return () if self.login is None else self.login.groups
 
     @property
@@ -170,18 +177,18 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def decoded_path(self) -> str:
-        """The same text for all spellings of `path`."""
+        """The canonical form of `path`: percent-decoded, with repeated slashes collapsed."""
         path = re.sub("/+", "/", unquote(self.path, errors="surrogateescape"))
         return (path if self.exact else path.rstrip("/")) or "/"
 
     @property
     def address(self) -> str:
-        """The URL at which clients find it. That of a wildcard has the ``*``."""
+        """The public URL of the route. For a wildcard domain, the URL contains the ``*``."""
         return f"{'http' if self.tls == OFF else 'https'}://{self.domain}{self.path}"
 
     @property
     def redirection(self) -> Redirect | None:
-        """`redirect` in its long form."""
+        """The `redirect` field as a `Redirect`, with the string shorthand expanded."""
         return Redirect(to=self.redirect) if isinstance(self.redirect, str) else self.redirect
 
     @property
@@ -190,7 +197,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def hold_timeout_s(self) -> float:
-        """0 for a redirect, which needs no replica."""
+        """The `hold_timeout` in seconds. Always 0 for a redirect, which needs no replica."""
         return duration_s(self.hold_timeout) if self.redirect is None else 0.0
 
     @property
@@ -198,7 +205,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return None if self.max_body is None else memory_bytes(self.max_body)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         yield from unreadable("domain", valid_domain, self.domain)
         yield from self.path_problems()
         yield from unreadable("max_body", lambda _: self.max_body_bytes, self.max_body)
@@ -230,7 +237,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         yield from self.rule_problems()
 
     def rule_problems(self) -> Iterator[tuple[str, str]]:
-        """The errors of headers, CORS, the rate limit and patterns, as in `problems`."""
+        """Yield (field, message) for each error in the headers, CORS, rate limit, redirects and rewrites."""
         parts = [(name, getattr(self, name)) for name in ("headers", "cors", "rate_limit")]
         for name in ("redirects", "rewrites"):
             parts += [(f"{name}[{i}]", each) for i, each in enumerate(getattr(self, name))]
@@ -243,7 +250,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             yield "rate_limit", "expected none on a route with both basic_auth and login.groups"
 
     def path_problems(self) -> Iterator[tuple[str, str]]:
-        """The errors of `path`, as in `problems`."""
+        """Yield (field, message) for each error in `path`."""
         if not _PATH.fullmatch(self.path) or "//" in self.path:
             yield "path", f"expected a path such as /api, with other characters as %XX, got {self.path!r}"
         elif _ESCAPED_CONTROL.search(self.path):
@@ -268,12 +275,15 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
                 yield name, "expected none with redirect: no replica gets the requests"
 
     def has(self, path: str) -> bool:
-        """Whether requests to `path` are for this route, unless a longer one has them."""
+        """Return whether this route matches the request path. A more specific route may still take precedence."""
         return path == self.path if self.exact else f"{path}/".startswith(f"{self.path.rstrip('/')}/")
 
 
 def ascii_domain(text: str) -> str:
-    """`text` in lower case, without a final dot, and with international names as DNS has them: ``xn--mller-kva.de``."""
+    """Normalize a domain to lower-case ASCII without a trailing dot.
+
+    International names are encoded as Punycode, such as ``xn--mller-kva.de``.
+    """
     text = text.strip().removesuffix(".")
     if text.isascii():
         return text.lower()
@@ -282,7 +292,7 @@ def ascii_domain(text: str) -> str:
 
 
 def valid_domain(text: str) -> str:
-    """Raises ValueError if `text` is not the name of a domain, or one with a wildcard."""
+    """Return `text` if it is a valid domain or wildcard domain. Otherwise raise ValueError."""
     if not _DOMAIN.fullmatch(text) or len(text) > 253:
         example = "shop.example.com or *.example.com"
         raise ValueError(f"expected a domain such as {example}, without scheme, port and path, got {text!r}")
@@ -290,8 +300,10 @@ def valid_domain(text: str) -> str:
 
 
 def route_fields(text: str) -> dict[str, Any]:
-    """The fields of a route in the short form ``[http://]DOMAIN[/PATH][=PORT]``, with the number or name of a container
-    port. Raises ValueError."""
+    """Parse the shorthand ``[http://]DOMAIN[/PATH][=PORT]`` into the fields of a route.
+
+    PORT is the number or name of a container port. Raises ValueError if the syntax is invalid.
+    """
     found = _SHORT_FORM.fullmatch(text)
     if found is None:
         raise ValueError(f"expected [http://]DOMAIN[/PATH][=PORT], got {text!r}")
@@ -305,18 +317,24 @@ def route_fields(text: str) -> dict[str, Any]:
 
 
 def matches_route(text: str, domain: str, path: str) -> bool:
-    """Whether `text`, which is ``DOMAIN/PATH``, or ``DOMAIN`` for all its paths, names this route."""
+    """Return whether the selector `text` matches the route at `domain` and `path`.
+
+    The selector is ``DOMAIN/PATH``, or just ``DOMAIN`` to match all paths.
+    """
     name, slash, rest = text.partition("/")
     return domain == ascii_domain(name) and (not slash or path.strip("/") == rest.strip("/"))
 
 
 def wildcard_of(domain: str) -> str:
-    """The wildcard that also covers `domain`: ``*.example.com`` for ``shop.example.com``."""
+    """Return the wildcard that covers `domain`, such as ``*.example.com`` for ``shop.example.com``."""
     return WILDCARD + domain.partition(".")[2]
 
 
 def route_problems(routes: Sequence[HttpRoute], ports: Set[int], names: Mapping[str, int]) -> Iterator[tuple[str, str]]:
-    """Errors in the routes of an app with the TCP `ports`, of which some have `names`."""
+    """Yield (field, message) for each error in an app's routes.
+
+    `ports` are the app's TCP ports, and `names` maps the names of ports to their numbers.
+    """
     keys = set()
     by_domain: dict[str, list[HttpRoute]] = {}
     for route in routes:
@@ -340,7 +358,7 @@ def route_problems(routes: Sequence[HttpRoute], ports: Set[int], names: Mapping[
 
 
 def _leads_back(route: HttpRoute, redirect: Redirect, routes: Sequence[HttpRoute]) -> bool:
-    """Whether clients that `route` redirects come back to it, as far as the app's `routes` of its domain say."""
+    """Return whether `route` redirects clients to itself, considering only the app's `routes` for that domain."""
     target = urlsplit(redirect.to)
     if target.netloc.lower() != route.domain or (target.scheme == "https" and route.tls == OFF):
         return False

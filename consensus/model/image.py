@@ -1,4 +1,4 @@
-"""Names of images, and the digests to which registries resolved them at the time of a deployment.
+"""Container image references, and the digests that registries resolved them to at deploy time.
 
 Source: the reference grammar of the distribution project, ``[HOST[:PORT]/]PATH[:TAG][@DIGEST]``.
 """
@@ -12,22 +12,22 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 Digest = Annotated[str, Meta(pattern=r"^(sha256:[0-9a-f]{64})?$")]
-"""The digest of an image's manifest, or of its index if it has several architectures. "": unknown."""
+"""The digest of an image's manifest, or of its index for a multi-architecture image. Empty if unknown."""
 Architectures = list[Annotated[str, Meta(min_length=1, max_length=32)]]
-"""The architectures for which a registry has an image, as GOARCH values such as ``amd64``. Empty: unknown."""
+"""The architectures that an image supports, as GOARCH values such as ``amd64``. Empty if unknown."""
 
 _HUB = "docker.io"
 
 
 class ImageFound(Struct, frozen=True):
-    """The image that a registry has under a name."""
+    """The result of resolving an image name at a registry: the digest and the supported architectures."""
 
     digest: str
     architectures: list[str]
 
 
 class NamesImage(Protocol):
-    """A spec with the name of an image, and its digest if that is known."""
+    """Any spec that has an image name and, once the name is resolved, a digest."""
 
     @property
     def image(self) -> str | None: ...
@@ -41,12 +41,15 @@ N = TypeVar("N", bound=NamesImage)
 
 
 def lacks_digest(one: NamesImage) -> bool:
-    """Whether the spec names an image whose digest is not known yet."""
+    """Return whether the spec has an image whose digest is not yet known."""
     return one.image is not None and not one.image_digest and not digest_in(one.image)
 
 
 def with_digest(one: N, resolved: Mapping[str, ImageFound]) -> N:
-    """`one` with the digest and architectures in `resolved` for its image. A digest that it already has stays."""
+    """Return the spec with its image's digest and architectures filled in from `resolved`.
+
+    An existing digest is kept.
+    """
     if one.image is None or one.image not in resolved or not lacks_digest(one):
         return one
     image = resolved[one.image]
@@ -55,36 +58,39 @@ def with_digest(one: N, resolved: Mapping[str, ImageFound]) -> N:
 
 
 def image_fields(one: NamesImage) -> dict[str, Any]:
-    """The name, digest and architectures of the image, which must be copied together."""
+    """Return the spec's image name, digest and architectures, which must always be copied together."""
     names = ("image", "image_digest", "image_architectures")
     return {name: getattr(one, name) for name in names}
 
 
 def digest_in(image: str) -> str:
-    """The digest in the name itself, or ""."""
+    """Return the ``@DIGEST`` part of an image reference, or "" if there is none."""
     return image.partition("@")[2]
 
 
 def known_digest(image: str, digest: str) -> str | None:
-    """`digest`, or the digest in the name itself; None if both are missing."""
+    """Return `digest` if set, otherwise the digest in the image reference, otherwise None."""
     return digest or digest_in(image) or None
 
 
 def pinned(image: str, digest: str) -> str:
-    """The name with the digest. Engines then use the digest, and the tag is only for people."""
+    """Append `digest`, if set, to the image name.
+
+    Container engines then use the digest, and the tag is only informational.
+    """
     return f"{image}@{digest}" if digest else image
 
 
 def tag_for_digest(image: str) -> str:
-    """Return the name of an image with a digest on an engine that got it from another node.
+    """Return the local tag for a digest-pinned image that was copied from another node.
 
-    An engine knows the digest of an image only if it has pulled that from a registry.
+    The tag is needed because a container engine knows an image's digest only if it pulled the image from a registry.
     """
     return f"{repository(image)}:digest-{digest_in(image).partition(':')[2]}"
 
 
 def repository(image: str) -> str:
-    """The full name of the repository, without tag and digest: ``docker.io/library/nginx`` for ``nginx:1.27``."""
+    """Return the fully qualified repository name, such as ``docker.io/library/nginx`` for ``nginx:1.27``."""
     folder, slash, last = image.partition("@")[0].rpartition("/")
     name = folder + slash + last.partition(":")[0]
     host, slash, path = name.partition("/")
@@ -96,7 +102,7 @@ def repository(image: str) -> str:
 
 
 def digest_problems(one: NamesImage) -> Iterator[tuple[str, str]]:
-    """Errors in the digest and architectures, as pairs of field and message."""
+    """Yield (field, message) for each error in the spec's image digest and architectures."""
     for name in ("image_digest", "image_architectures"):
         if getattr(one, name) and one.image is None:
             yield name, "expected image, too"

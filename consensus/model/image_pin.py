@@ -1,4 +1,4 @@
-"""The images that specs and their strategies name, and their digests."""
+"""Lists the images used by app specs, job specs and update strategies, and pins them to digests."""
 
 from __future__ import annotations
 
@@ -19,13 +19,19 @@ C = TypeVar("C", bound=AppSpec | SideContainer)
 
 
 def map_tags(spec: WorkloadSpec) -> dict[str, ImageFound]:
-    """The digests of the containers of `spec`, by image name; "" for an image that is not pinned."""
+    """Return the digest and architectures of each container image in `spec`, by image name.
+
+    The digest is "" for an image that is not pinned.
+    """
     containers: list[WorkloadSpec | SideContainer] = [*spec.side_containers, spec]
     return {one.image: ImageFound(one.image_digest, one.image_architectures) for one in containers}
 
 
 def replace_digests(spec: AppSpec, found: Mapping[str, ImageFound]) -> AppSpec:
-    """`spec` with the digests in `found`, in place of those that its containers have."""
+    """Return `spec` with its containers' digests replaced by the digests in `found`.
+
+    Containers with the pull policy ``never`` are left unchanged.
+    """
 
     def renew(container: C) -> C:
         new = found.get(container.image)
@@ -37,17 +43,17 @@ def replace_digests(spec: AppSpec, found: Mapping[str, ImageFound]) -> AppSpec:
 
 
 def images_without_digest(strategy: Strategy | None) -> list[str]:
-    """The names of the strategy's images whose digests are not known yet."""
+    """Return the names of the strategy's images whose digests are not yet known."""
     return [one.image for one in _named(strategy) if one.image is not None and lacks_digest(one)]
 
 
 def named_images(strategy: Strategy | None) -> list[str]:
-    """All images of the strategy, with their digests where these are known."""
+    """Return the images of the strategy's variants and hooks, pinned to digests where known."""
     return [pinned(one.image, one.image_digest) for one in _named(strategy) if one.image is not None]
 
 
 def images_of(spec: AppSpec | JobSpec) -> Iterator[str]:
-    """The images of all containers that `spec` may start, with their digests where these are known."""
+    """Yield the image of every container that `spec` may start, pinned to a digest where known."""
     yield spec.pinned_image
     for side in spec.side_containers:
         yield pinned(side.image, side.image_digest)
@@ -63,7 +69,7 @@ def _named(strategy: Strategy | None) -> list[Variant | Hook]:
 
 
 def with_digests(strategy: Strategy, resolved: Mapping[str, ImageFound]) -> Strategy:
-    """`strategy` with the digests and architectures in `resolved` for its images."""
+    """Return `strategy` with its images' digests and architectures filled in from `resolved`."""
     hooks = strategy.hooks
     if hooks is not None:
         known = {name: with_digest(hook, resolved) for name, hook in _hooks(hooks).items()}

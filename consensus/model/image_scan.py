@@ -1,4 +1,4 @@
-"""The vulnerabilities that a scanner found in images."""
+"""Results of vulnerability scans of container images."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from msgspec import Meta, Struct, field
 from consensus.model.image import known_digest, repository
 
 LOCAL = "local"
-"""The registry of images that were built or loaded on a node."""
+"""The placeholder registry name for images that were built or loaded on a node."""
 _EXAMPLES = 5
 _SAME_REGISTRY = {"index.docker.io": "docker.io", "registry-1.docker.io": "docker.io"}
 
 
 class Severity(enum.IntEnum):
-    """The severities of Trivy. UNKNOWN is what has no rating yet."""
+    """Trivy's severity levels. UNKNOWN means that the vulnerability has not been rated yet."""
 
     UNKNOWN = 0
     LOW = 1
@@ -30,12 +30,12 @@ class Severity(enum.IntEnum):
 
     @property
     def word(self) -> str:
-        """As clients get it: ``High``."""
+        """The name shown to API clients, such as ``High``."""
         return self.name.capitalize()
 
     @classmethod
     def of(cls, word: str) -> Severity:
-        """`word` in any letter case. Raises KeyError."""
+        """Parse a severity name, ignoring case. Raises KeyError if the name is unknown."""
         return cls[word.upper()]
 
 
@@ -43,7 +43,7 @@ SeverityWord = Annotated[str, Meta(pattern=r"(?i)^(unknown|low|medium|high|criti
 
 
 class Finding(Struct, frozen=True, array_like=True, order=True):
-    """A vulnerability of an image. `fixable`: whether a version without it exists for one of its packages."""
+    """A vulnerability found in an image. `fixable` is true if an affected package has a fixed version."""
 
     id: str
     severity: Severity
@@ -51,7 +51,7 @@ class Finding(Struct, frozen=True, array_like=True, order=True):
 
 
 class Vulnerability(Struct, frozen=True, kw_only=True):
-    """A vulnerability in a package of an image. `fixed_version` is "" while there is none."""
+    """A vulnerability in one package of an image. `fixed_version` is "" if no fix exists yet."""
 
     id: str
     title: str
@@ -63,11 +63,12 @@ class Vulnerability(Struct, frozen=True, kw_only=True):
 
 
 class UnidentifiedArchives(Struct, frozen=True, kw_only=True):
-    """The Java archives of an image that the scanner could not identify, so that their vulnerabilities are unknown.
+    """The Java archives in an image that the scanner could not identify. Their vulnerabilities are unknown.
 
     Attributes:
-        examples: some of their file names.
-        looked_up: whether the Java database was asked. The archives are then mostly the application's own.
+        examples: the file names of some of the archives.
+        looked_up: whether the scanner consulted its Java database. If so, the unidentified archives are mostly the
+            application's own.
     """
 
     count: int
@@ -84,18 +85,18 @@ class UnidentifiedArchives(Struct, frozen=True, kw_only=True):
 
 
 class ImageScan(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The result of the latest scan of an image, as policies need it.
+    """The result of an image's latest vulnerability scan, reduced to the data that policies need.
 
     Attributes:
-        key: see `scan_key`.
+        key: identifies the image; see `scan_key`.
         image: the name under which the image was scanned.
-        node_id: the node that scanned it.
-        data_updated_at_s: the age of the vulnerability database.
-        system: the distribution in the image, such as ``debian 12.1``; "" if there is none.
+        node_id: the node that ran the scan.
+        data_updated_at_s: when the vulnerability database was last updated.
+        system: the image's Linux distribution, such as ``debian 12.1``; "" if there is none.
         packages: how many packages the scanner recognised.
-        packed: the findings; see `pack`.
-        later: the ids of findings that an earlier database did not have for this image.
-        unidentified: None if there are no such archives.
+        packed: the compressed findings; see `pack`.
+        later: the ids of findings that were not reported for this image with an earlier vulnerability database.
+        unidentified: the Java archives that the scanner could not identify; None if there are none.
     """
 
     key: str
@@ -115,30 +116,33 @@ class ImageScan(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_partial(self) -> bool:
-        """Whether the scan may have missed public libraries, since its node had no Java database."""
+        """Whether the scan may have missed public libraries because the node had no Java database."""
         return self.unidentified is not None and not self.unidentified.looked_up
 
 
 def summarize_unidentified(names: Sequence[str], *, looked_up: bool) -> UnidentifiedArchives | None:
-    """Return what the cluster stores about the archives `names`; None if there are none."""
+    """Summarize unidentified Java archives as a count and a few examples. Return None if there are none."""
     examples = [name[:100] for name in names[:_EXAMPLES]]
     return UnidentifiedArchives(count=len(names), examples=examples, looked_up=looked_up) if names else None
 
 
 def describe_gaps(scan: ImageScan) -> list[str]:
-    """Return what the scan says nothing about. Wherever an image is called compliant, these texts stand beside it."""
+    """Return messages that describe what the scan could not cover.
+
+    These caveats are shown wherever an image is reported as compliant.
+    """
     gaps = [] if scan.packages else ["no packages were recognised in this image, so that nothing is known of it"]
     return gaps if scan.unidentified is None else [*gaps, scan.unidentified.describe()]
 
 
 def scan_key(image: str, digest: str = "") -> str:
-    """What scans are known by: the digest, or for images without one the full name with the tag."""
+    """Return the key under which an image's scan is stored: its digest, or else its full name and tag."""
     known = known_digest(image, digest)
     return known or f"{repository(image)}:{image.rpartition('/')[2].partition(':')[2] or 'latest'}"
 
 
 def registry_of(image: str, digest: str = "") -> str:
-    """The host of the registry that has resolved the image; LOCAL if none has."""
+    """Return the host of the registry that resolved the image, or LOCAL if the image has no digest."""
     if known_digest(image, digest) is None:
         return LOCAL
     host = repository(image).partition("/")[0]
@@ -146,7 +150,7 @@ def registry_of(image: str, digest: str = "") -> str:
 
 
 def findings_of(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:
-    """Each vulnerability once, whatever number of packages has it."""
+    """Return one finding per vulnerability, even if the vulnerability affects several packages."""
     found: dict[str, Finding] = {}
     for one in vulnerabilities:
         known = found.get(one.id, Finding(one.id, one.severity, False))
@@ -155,7 +159,11 @@ def findings_of(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:
 
 
 def pack(findings: Iterable[Finding]) -> bytes:
-    """Images with compilers have thousands of findings, mostly of the kernel's headers: 15 KB instead of 60."""
+    """Serialize and compress findings for storage.
+
+    Images with compilers have thousands of findings, mostly in kernel headers. Compression shrinks them from 60 KB to
+    15 KB.
+    """
     return zlib.compress(msgspec.msgpack.encode(list(findings)))
 
 
@@ -165,6 +173,6 @@ def unpack(packed: bytes) -> tuple[Finding, ...]:
 
 
 def severity_counts(findings: Iterable[Finding]) -> dict[Severity, int]:
-    """The number of findings of each severity, the highest first."""
+    """Return the number of findings per severity, highest severity first."""
     found = [finding.severity for finding in findings]
     return {severity: found.count(severity) for severity in reversed(Severity)}

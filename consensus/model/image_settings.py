@@ -1,4 +1,4 @@
-"""Settings of the removal of unused images from nodes: `images.*`."""
+"""The `images.*` cluster settings, which control the pruning of unused images on nodes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 
 
 class ImageSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users.
+    """Image pruning settings. Each field is a separate setting with a user-facing description.
 
     By default, images are removed long before the node counts as full (`runtime/node/disks.py`).
     """

@@ -1,4 +1,4 @@
-"""New images: an app's tags are looked up again, and a new digest is reported or rolled out."""
+"""Automatic image updates: an app's tags are polled, and a new digest is reported or rolled out."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class ImageUpdates(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     interval: Duration = "6h"
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         unreadable = list(duration_problems(self, ("interval",), positive=("interval",)))
         yield from unreadable
         if not unreadable and duration_s(self.interval) < LEAST_INTERVAL_S:
@@ -33,7 +33,10 @@ class ImageUpdates(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 def expand_image_updates(value: object) -> object:
-    """Return the fields for the short form ``MODE[@INTERVAL]``, None for ``off``, and all else unchanged."""
+    """Expand the shorthand ``MODE[@INTERVAL]`` into the fields of `ImageUpdates`.
+
+    Returns None for ``off``, and any value that is not a string unchanged.
+    """
     if value is False or value == "off":
         return None
     if not isinstance(value, str):
@@ -43,11 +46,13 @@ def expand_image_updates(value: object) -> object:
 
 
 class NewImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A tag that has another digest than the app.
+    """An available image update: a tag that now resolves to a different digest than the app uses.
 
     Attributes:
-        replaces: the app's digest before the registry was asked. The row says nothing about an app with another one.
-        tried: whether the app has had the image, or a rollout of it. It is then never rolled out automatically.
+        replaces: the app's digest at the time of the check. This record does not apply if the app now has another
+            digest.
+        tried: whether the app has already run the image or attempted a rollout of it. If so, the image is never rolled
+            out automatically.
     """
 
     image: str
@@ -57,11 +62,11 @@ class NewImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ImageCheck(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The last look at the tags of an app. Each app with `image_updates` has a row.
+    """The result of the latest check for new images of an app. Each app with `image_updates` has one.
 
     Attributes:
-        checked_at_s: in Unix seconds; None before the first look.
-        problem: why a tag was not looked up, or why its image was not rolled out.
+        checked_at_s: Unix time; None before the first check.
+        problem: why a tag could not be resolved, or why its image was not rolled out.
     """
 
     app: str

@@ -1,7 +1,8 @@
-"""Networks of containers, and who may connect to whom. Pure.
+"""Network isolation policy: decides which containers may connect to each other. Does no I/O.
 
-The kernel's rules, the proxy of each node and DNS all decide by `Isolation`. Connections from outside of containers,
-and those to published ports, are not its concern, except for sealed containers.
+The kernel's firewall rules, each node's proxy and DNS all enforce the same `Isolation` values. Connections that come
+from outside a container, and connections to published ports, are not restricted, except for sealed containers (see
+`Isolation`).
 """
 
 from __future__ import annotations
@@ -13,19 +14,19 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 NetworkName = Annotated[str, Meta(pattern=r"^[a-zA-Z0-9][a-zA-Z0-9_.-]*$", max_length=127)]
-"""Names of networks are those of the whole cluster. A stack puts its own name before those of its networks, as Docker
-does: ``shop_front``."""
+"""Network names are cluster-wide. As in Docker, a stack prefixes its networks with its own name: ``shop_front``."""
 
 
 class Isolation(Struct, frozen=True):
-    """What decides whom a container reaches, and who reaches it.
+    """A container's network policy: which containers it may connect to, and which may connect to it.
 
-    A container connects to another one if `joins` of the first and `admits` of the second have a group in common.
+    Container A may connect to container B if A's `joins` and B's `admits` have a group in common.
 
     Attributes:
-        admits: None for a container that accepts all connections.
-        internal: whether the container reaches nothing outside of the cluster.
-        confined: whether it reaches only containers that admit one of its groups, and none that accept all.
+        admits: the groups that may connect to the container; None to accept all connections.
+        internal: whether the container is blocked from connecting outside the cluster.
+        confined: whether the container may connect only to containers that explicitly admit one of its groups, and not
+            to containers that accept all connections.
         sealed: whether an internal, confined container is also cut off from its node and from published ports.
     """
 
@@ -37,7 +38,7 @@ class Isolation(Struct, frozen=True):
 
     @property
     def restricts(self) -> bool:
-        """Whether some connections of the container, or to it, are not allowed."""
+        """Whether any connections from or to the container are blocked."""
         return self.admits is not None or self.internal or self.confined
 
     def may_connect(self, other: Isolation) -> bool:
@@ -46,19 +47,23 @@ class Isolation(Struct, frozen=True):
         return not self.joins.isdisjoint(other.admits)
 
     def of_tenant(self, tenant: str) -> Isolation:
-        """The same for a container that only reaches, and is only reached by, others of `tenant`."""
+        """Return this policy restricted to connections between containers of `tenant`."""
         everyone = f"{tenant}:"
 
         def own(groups: frozenset[str]) -> frozenset[str]:
-            # No name of a network has a colon, and a network of the same name elsewhere is another one.
+            # Network names contain no colon, so the prefix keeps equally named networks of different tenants apart.
             return frozenset(everyone + group for group in groups)
 
         admits = frozenset((everyone,)) if self.admits is None else own(self.admits)
         return Isolation(own(self.joins) | {everyone}, admits, self.internal, confined=True)
 
     def of_clone(self, namespace: str, *, outbound: bool) -> Isolation:
-        """The same for a container of a clone. Its copied credentials are valid wherever it can reach production."""
-        # No tenant's id has a slash.
+        """Return this policy restricted to the containers of one namespace that was cloned from another.
+
+        A clone holds copies of production credentials, so it must not be able to reach production. Unless `outbound` is
+        set, the container is also internal and sealed.
+        """
+        # Tenant ids contain no slash, so this cannot collide with a real tenant.
         own = self.of_tenant(f"clone/{namespace}")
         return own if outbound else replace(own, internal=True, sealed=True)
 
@@ -67,12 +72,12 @@ class Isolation(Struct, frozen=True):
 
 
 def isolation(namespace: str, networks: Sequence[str], *, internal: bool) -> Isolation:
-    """The isolation of a container in `networks`.
+    """Return the network policy of a container that is attached to `networks`.
 
-    Without networks, it reaches all containers of its namespace, so that jobs and commands started by hand find the
-    services there.
+    A container without networks can reach every container in its namespace, so that jobs and manually started commands
+    can reach the services there.
     """
-    # No name of a network has a slash.
+    # Network names contain no slash, so this group cannot collide with a network.
     whole_namespace = f"{namespace}/"
     if not networks:
         return Isolation(frozenset((whole_namespace,)), internal=internal)

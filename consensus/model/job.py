@@ -1,4 +1,4 @@
-"""Jobs run tasks to their end, once or by a schedule."""
+"""Job definitions. A job runs tasks to completion, either once or on a cron schedule."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class KeptRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
     """How many finished runs are kept, with their logs.
 
     Attributes:
-        succeeded, failed: how many of the newest are kept. Stopped runs count as failed.
+        succeeded, failed: how many of the most recent runs with that outcome are kept. Stopped runs count as failed.
     """
 
     succeeded: Kept = 3
@@ -32,7 +32,9 @@ class KeptRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
 
 
 class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The body of ``POST /jobs``, stored and returned as it was given. Without `schedule` it runs once, now.
+    """A job specification: the body of ``POST /jobs``, stored and returned as submitted.
+
+    Without `schedule`, the job runs once, immediately.
 
     Attributes:
         kind: only `job`.
@@ -82,7 +84,7 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def task_spec(self) -> AppSpec:
-        """The spec of its tasks, as nodes read it."""
+        """The job's container settings as an `AppSpec`, the form in which nodes read a task's spec."""
         return AppSpec(replicas=0, **{name: getattr(self, name) for name in WorkloadSpec.__struct_fields__})
 
     def problems(self) -> Iterator[tuple[str, str]]:
@@ -118,18 +120,19 @@ _DEFAULTS = {each.name: each.default for each in fields(JobSpec)}
 
 
 class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A job as the cluster stores it.
+    """A job's stored state.
 
     Attributes:
-        revision: the log index at which the spec of its tasks was stored.
+        revision: the Raft log index at which the spec of the job's tasks was stored.
         next_number: the number of the next run.
-        scheduled_until_s: the last instant of the schedule that was started or skipped, in Unix seconds.
-        skipped: why the last skipped run was skipped.
-        confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
-            that trust its namespace.
-        released_for: the fingerprint of the last version of its containers for which `depends_on` was met.
-        is_paused: whether a request to suspend it has set `suspended`, and not a whole spec. Starting its stack then
-            resumes it.
+        scheduled_until_s: the latest scheduled time whose run was started or skipped, in Unix seconds.
+        skipped: the reason why a run was most recently skipped.
+        confined: whether the job was written by a user who is limited to some namespaces. The process engine then runs
+            the job only on nodes that trust its namespace.
+        released_for: the fingerprint of the latest version of the job's containers for which `depends_on` was
+            satisfied.
+        is_paused: whether `suspended` was set by a suspend request rather than by a submitted spec. If so, starting the
+            job's stack resumes the job.
     """
 
     spec: JobSpec
@@ -149,5 +152,8 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def unpaused_spec(self) -> JobSpec:
-        """The spec for a rollback. With the pause in it, starting the stack would not resume the job."""
+        """The spec without a temporary pause, for use in a rollback.
+
+        If a rollback restored the pause as part of the spec, starting the stack would not resume the job.
+        """
         return replace(self.spec, suspended=False) if self.is_paused else self.spec

@@ -1,21 +1,24 @@
-"""Join tokens that expire, or that only some nodes may use. The cluster's own token is in `consensus.model.cluster`."""
+"""Additional join tokens, which can expire or be limited to a number of nodes.
+
+The cluster's main join token is in `consensus.model.cluster`.
+"""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
 RETRY_S = 300.0
-"""For this time after its first use of a token, a node may use it again, because the answer may have been lost."""
+"""How long after first using a token a node may use it again, in case the response was lost."""
 
 
 class JoinToken(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A token with which nodes join. Times are Unix time.
+    """A token that lets nodes join the cluster. Times are Unix time.
 
     Attributes:
-        secret_hash: SHA-256. Only the answer to the token's creator has the secret.
-        uses: how many nodes may join with it; None for any number.
-        used_by: the nodes that have joined with it → the time of their first use.
-        key_id: the API key that created it, with which it is revoked; "" if a user did.
+        secret_hash: the SHA-256 hash of the secret. The secret itself is returned only once, to the token's creator.
+        uses: how many nodes may join with the token; None for no limit.
+        used_by: maps each node that joined with the token to the time of its first use.
+        key_id: the API key that created the token, or "" if a user did. Revoking the key revokes the token.
     """
 
     id: str
@@ -29,7 +32,7 @@ class JoinToken(Struct, frozen=True, kw_only=True, omit_defaults=True):
     key_id: str = ""
 
     def problem_for(self, node_id: str, now_s: float) -> str | None:
-        """Why a node cannot join with it now; None if it can."""
+        """Return the reason why the node cannot join with this token now, or None if it can."""
         if self.expires_at_s is not None and self.expires_at_s <= now_s:
             return "the join token has expired"
         first_s = self.used_by.get(node_id)

@@ -1,4 +1,4 @@
-"""OpenID Connect providers at which people log in, and the users who come from them."""
+"""Single sign-on: OpenID Connect providers, and the users who log in through them."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from consensus.model.urls import url_problems
 
 EVERYBODY = "*"
 MAX_NAME_LENGTH = 30
-"""A provider's name ends the names of its users, which have at most 63 characters."""
+"""The provider's name is appended to its users' names, which are limited to 63 characters."""
 _LOOPBACK = re.compile(r"http://(localhost|127(\.[0-9]{1,3}){3}|\[::1\])(:[0-9]+)?(/|\Z)")
 _SCOPE = re.compile(r"[!#-\[\]-~]+")
-"""RFC 6749, section 3.3."""
+"""The syntax of an OAuth scope (RFC 6749, section 3.3)."""
 _SHORTEST_LIFETIME_S, _LONGEST_LIFETIME_S = 60, 3650 * 86400
 Text = Annotated[str, Meta(min_length=1, max_length=1000)]
 DEFAULT_SCOPES = ("profile", "email", "groups")
 
 
 def find_endpoint_problems(name: str, url: str) -> Iterator[tuple[str, str]]:
-    """Yield why `url` cannot be a provider's, as pairs of field and message. Only loopback may do without TLS."""
+    """Yield (field, message) for each error in a provider URL. HTTPS is required except on loopback."""
     return url_problems(name, url, ["http" if _LOOPBACK.match(url) else "https"])
 
 
 class GroupMapping(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Lets the members of one of the provider's groups log in, and gives them a group, a tenant, both or nothing.
+    """Allows members of a provider's group to log in, and optionally assigns them a group and a tenant.
 
     Attributes:
         provider_group: a value of the groups claim, or ``*`` for everybody who has an account at the provider.
@@ -49,16 +49,17 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """An OpenID Connect provider. Its redirect URI is ``DASHBOARD_URL/sso/NAME``.
 
     Attributes:
-        display_name: on the login page, by default `name`.
-        issuer: exactly as in the provider's ID tokens, such as ``https://git.example.com``.
-        secret: the name of the secret with the client secret; none for a public client.
-        dashboard_url: where browsers reach the dashboard, such as ``https://hive.example.com``.
-        scopes: asked for besides ``openid``.
-        username_claim: names a user at the first login. Users are identified by issuer and subject.
-        groups_claim: lists the user's groups. Dots lead into objects, as in ``realm_access.roles``.
-        mappings: only users whom one of them matches may log in.
+        display_name: the name shown on the login page; by default `name`.
+        issuer: the issuer URL exactly as it appears in the provider's ID tokens, such as ``https://git.example.com``.
+        secret: the name of the secret that holds the client secret; empty for a public client.
+        dashboard_url: the URL at which browsers reach the dashboard, such as ``https://hive.example.com``.
+        scopes: the scopes to request in addition to ``openid``.
+        username_claim: the claim that provides the user name at the first login. Users are identified by issuer and
+            subject.
+        groups_claim: the claim that lists the user's groups. Dots select nested fields, as in ``realm_access.roles``.
+        mappings: the group mappings. Only users who match at least one may log in.
         session_lifetime: how long a login lasts, at most a day.
-        offline_lifetime: how long after a user's last login the user's API keys and stacks from git keep working.
+        offline_lifetime: how long a user's API keys and git-deployed stacks keep working after the user's last login.
     """
 
     name: Name
@@ -76,7 +77,10 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def redirect_url(self) -> str:
-        """Each provider has its own, so that none can pass off its answer as another's (RFC 9700, section 4.4.2)."""
+        """The OAuth redirect URI.
+
+        Each provider has its own, to prevent mix-up attacks (RFC 9700, section 4.4.2).
+        """
         return f"{self.dashboard_url.rstrip('/')}/sso/{self.name}"
 
     def match(self, provider_groups: Collection[str]) -> list[GroupMapping]:
@@ -84,7 +88,7 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return [each for each in self.mappings if each.provider_group in (EVERYBODY, *provider_groups)]
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         if len(self.name) > MAX_NAME_LENGTH:
             yield "name", f"expected at most {MAX_NAME_LENGTH} characters"
         yield from find_endpoint_problems("issuer", self.issuer)
@@ -109,11 +113,13 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class ProviderUser(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What ties a user to an account at a provider. Such a user has no password.
+    """Links a user to an account at an OpenID Connect provider. Such a user has no password.
 
     Attributes:
-        provider_groups: the user's at the last login, as far as mappings named them.
-        is_suspended: whether the provider no longer admits the user. No credential works until the next login.
+        provider_groups: the user's groups at the provider as of the last login, limited to the groups that mappings
+            name.
+        is_suspended: whether the provider no longer admits the user. None of the user's credentials work until the next
+            successful login.
     """
 
     user_id: str

@@ -1,7 +1,8 @@
-"""Recognises a database server whose data directory a secret reference has moved out of its volumes. Pure.
+"""Detects and repairs a database data directory that a secret reference has moved out of its volume.
 
-Version 0.7.0 replaced the value of a secret variable wherever its text occurred. With ``DB_USER=postgres``, a spec got
-``PGDATA=/var/lib/$(HIVEMIND_SECRET_DB_USER)ql/data``, which leaves the volume when the variable changes.
+Version 0.7.0 replaced every occurrence of a secret variable's value with a reference to the secret. With
+``DB_USER=postgres``, a spec got ``PGDATA=/var/lib/$(HIVEMIND_SECRET_DB_USER)ql/data``, which points outside the volume
+once the variable changes. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -22,18 +23,21 @@ from consensus.model.side_container import SideContainer
 
 C = TypeVar("C", AppSpec, SideContainer)
 ReadSecret = Callable[[DataMount], bytes]
-"""Returns the value that a container gets from the mount."""
+"""A function that returns the secret value that a container receives from a mount."""
 _OPTIONS = {"-D": True, "data_directory": True, "--data_directory": True, "--datadir": False, "--dir": False}
-"""The options that name a data directory, and whether they are PostgreSQL's. The others are MySQL's and Redis's."""
+"""Maps each command-line option that sets a data directory to whether it belongs to PostgreSQL. The other options
+belong to MySQL and Redis.
+"""
 _WORD = re.compile(r"[^\s='\"]+")
 
 
 class MisplacedDirectory(Struct, frozen=True, kw_only=True):
-    """A data directory outside of the container's volumes.
+    """A data directory that lies outside the container's volumes.
 
     Attributes:
-        text: the path as the spec has it. Its expansion contains a secret value, so no message may show that.
-        original: the path in a volume that the references have replaced.
+        text: the path as written in the spec. The expanded path contains a secret value and must never appear in a
+            message.
+        original: the path inside a volume, before parts of it were replaced by secret references.
     """
 
     text: str
@@ -42,12 +46,15 @@ class MisplacedDirectory(Struct, frozen=True, kw_only=True):
 
 
 def has_referring_directory(spec: AppSpec) -> bool:
-    """Return whether a data directory of the replica depends on a secret."""
+    """Return whether the data directory of the app or of a sidecar contains a secret reference."""
     return any(_list_directories(spec)) or any(any(_list_directories(side)) for side in spec.sidecars)
 
 
 def find_misplaced(container: AppSpec | SideContainer, read: ReadSecret) -> MisplacedDirectory | None:
-    """Return the data directory that other secret values would put in a volume, and the present ones do not."""
+    """Return the data directory that the current secret values place outside the volumes, or None.
+
+    A directory is reported only if other secret values would place it inside a volume.
+    """
     mounts = [path for path, _ in list_mounts(container)]
     for text, is_postgres in _list_directories(container):
         names = REFERENCE.findall(text)
@@ -59,7 +66,7 @@ def find_misplaced(container: AppSpec | SideContainer, read: ReadSecret) -> Misp
 
 
 def move_back(container: C, found: MisplacedDirectory) -> C:
-    """Return the container with the original path in place of the misplaced one."""
+    """Return the container spec with the misplaced path replaced by the original path."""
 
     def repair(words: list[str] | None) -> list[str] | None:
         return words and [word.replace(found.text, found.original) for word in words]
@@ -70,7 +77,7 @@ def move_back(container: C, found: MisplacedDirectory) -> C:
 
 
 def _list_directories(container: AppSpec | SideContainer) -> Iterator[tuple[str, bool]]:
-    """Yield the data directories that contain a reference, and whether they are PostgreSQL's."""
+    """Yield (path, is_postgres) for each data directory that contains a secret reference."""
     if PREFIX in (text := container.env.get("PGDATA", "")):
         yield text, True
     if PREFIX in (line := " ".join(list_words(container))):
@@ -80,9 +87,9 @@ def _list_directories(container: AppSpec | SideContainer) -> Iterator[tuple[str,
 
 
 def _recover(text: str, mounts: list[str]) -> str:
-    """Return `text` with the values that put it in one of the mounts; "" if there are none.
+    """Expand the references in the path `text` so that it lies inside a mount. Return "" if impossible.
 
-    A path that begins with a reference fits any mount, and so says nothing about where the data belongs.
+    A path that begins with a reference would fit any mount, so the original location cannot be inferred from it.
     """
     parts = text.split("/")
     for count in range(len(parts), 1, -1) if text.startswith("/") else ():
@@ -93,7 +100,7 @@ def _recover(text: str, mounts: list[str]) -> str:
 
 
 def _match(parts: list[str], names: list[str]) -> dict[str, str] | None:
-    """Return the values of references with which the components of a path become `names`."""
+    """Return the reference values that make the path components `parts` equal `names`, or None."""
     if len(parts) != len(names):
         return None
     values = {}

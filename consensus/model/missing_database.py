@@ -1,4 +1,8 @@
-"""Recognises an app that lacks the URL of its database, or demands TLS from it, and words the advice."""
+"""Diagnoses database connection errors in an app's log, and suggests a fix.
+
+Two problems are recognised: the database URL variable is missing, or the app requires TLS from a database that has
+none.
+"""
 
 from __future__ import annotations
 
@@ -18,18 +22,18 @@ _PORTS = {"DATABASE_URL": 5432, "REDIS_URL": 6379}
 """The default ports for the variables that `hivemind database add` sets without `--variable`."""
 _REFUSAL = re.compile("refused|no such file", re.IGNORECASE)
 _NO_TLS = re.compile("server does not support SSL|SSL is not enabled on the server|rejected SSL upgrade")
-"""The errors of libpq and node-postgres, of Go's pq, and of asyncpg."""
+"""The error messages of libpq and node-postgres, Go's pq, and asyncpg."""
 
 
 def list_logged_variables(lines: Sequence[str]) -> list[str]:
-    """Return the variables whose absence would explain a container's last log lines."""
+    """Return the database URL variables that seem to be missing, judging by a container's last log lines."""
 
     def is_symptom(line: str, variable: str) -> bool:
         if re.search(rf"\b{variable}\b", line):
             return True
         if variable not in _PORTS:
             return False
-        # Without a URL, client libraries try their default port on the container itself.
+        # Without a URL, client libraries try the default port on localhost.
         local = rf"(localhost|127\.0\.0\.1|::1|\.s\.PGSQL)\b.{{0,40}}\b{_PORTS[variable]}\b"
         return bool(_REFUSAL.search(line) and re.search(local, line))
 
@@ -37,7 +41,10 @@ def list_logged_variables(lines: Sequence[str]) -> list[str]:
 
 
 def advise_plain_connection(service: str, lines: Sequence[str]) -> str:
-    """Return advice if the log of an added database's client shows that it requires TLS; "" otherwise."""
+    """Return advice if the log shows that the service requires TLS from its database, otherwise "".
+
+    Databases created by `hivemind database add` do not offer TLS.
+    """
     advice = (
         f"{service} requires TLS, which an added database does not offer; remove"
         " `sslmode=require`, `ssl_require=True` or `ssl` from its options, or add `?sslmode=disable` to the URL"

@@ -1,4 +1,4 @@
-"""The passwords in the mount options of network volumes. Source: mount.cifs(8), mount.ceph(8)."""
+"""Redacts passwords in the mount options of network volumes. See mount.cifs(8) and mount.ceph(8)."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import re
 
 from consensus.model.container import HIDDEN
 
-# Two commas are a comma in a password of CIFS, which also takes ``username=USER%PASSWORD``.
+# In a CIFS password, two commas stand for one. CIFS also accepts ``username=USER%PASSWORD``.
 _PASSWORD = re.compile(r"((?:^|[,\s])(?:(?:pass|password2?|secret)=|user(?:name)?=[^,%]*%))(?:[^,]|,,)+", re.IGNORECASE)
 
 
 def hide_passwords(options: str) -> str:
-    """`options` with `HIDDEN` in place of each password."""
+    """Return `options` with each password replaced by `HIDDEN`."""
     return _PASSWORD.sub(rf"\g<1>{HIDDEN}", options)

@@ -1,4 +1,4 @@
-"""What a container finds in its file system besides its image: volumes, directories, secrets and configs."""
+"""Container mount specs: volumes, host paths, scratch directories, secrets and configs."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from consensus.model.volume_group import PolicyRequest
 
 AbsolutePath = Annotated[str, Meta(pattern=r"^/", max_length=4096)]
 _LONGEST_OF_REPLICAS = 56
-"""The longest name with a suffix such as ``-100000`` must still be a name."""
+"""The maximum name length of a per-replica volume, which leaves space for a suffix such as ``-100000``."""
 _WITHOUT_DATA = ("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")
 Id = Annotated[int, Meta(ge=0, le=2**32 - 2)]
-"""The number of a user or a group."""
+"""A numeric user or group id."""
 
 DataKind = Literal["secret", "config"]
 SECRETS_FOLDER = "/run/secrets/"
 
 
 class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A volume in the container.
+    """A volume mounted in a container.
 
     Attributes:
         name: the volume, which is created if missing.
-        mount_path: in the container.
+        mount_path: the path in the container.
         read_only: mounts it read-only.
         shared: allows concurrent writers, including a replica and its successor; by default true with several replicas.
         sub_path: mounts only this directory or file of the volume.
@@ -47,24 +47,27 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     policy: PolicyRequest | None = None
 
     def of_slot(self, slot: int) -> VolumeMount:
-        """The mount of the replica in `slot`. Its own volume has a single writer, unless `shared` is set."""
+        """Return the mount for replica number `slot`, with a per-replica volume resolved to its actual name.
+
+        A per-replica volume allows a single writer unless `shared` is set.
+        """
         if not self.per_replica:
             return self
         shared = False if self.shared is None else self.shared
         return replace(self, name=f"{self.name}-{slot}", shared=shared, per_replica=False, policy=None)
 
     def may_mean(self, volume: str) -> bool:
-        """Whether a replica mounts `volume` here."""
+        """Return whether this mount can refer to `volume`, either directly or as a per-replica volume."""
         return self.name == volume or (self.per_replica and volume.startswith(f"{self.name}-"))
 
 
 class BindMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A host path, which must exist on the node.
+    """A bind mount of a host path, which must exist on the node.
 
     Attributes:
-        host_path: on the node.
-        mount_path: in the container.
-        read_only: mounts it read-only.
+        host_path: the path on the node.
+        mount_path: the path in the container.
+        read_only: mounts the path read-only.
         shared: allows concurrent writers, as for a volume.
     """
 
@@ -75,7 +78,10 @@ class BindMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def holds_data(self) -> bool:
-        """Whether two writers could damage files there. Sockets, devices and kernel parameters have many users."""
+        """Whether the host path may hold data that concurrent writers could corrupt.
+
+        False for the system directories with sockets, devices and kernel parameters, which are meant to be shared.
+        """
         return not normal(self.host_path).startswith(_WITHOUT_DATA)
 
 
@@ -102,15 +108,15 @@ class ScratchMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     gid: Id | None = None
 
     def list_permission_fields(self) -> list[str]:
-        """Return which of `mode`, `uid` and `gid` are set."""
+        """Return the names of the fields among `mode`, `uid` and `gid` that are set."""
         return [name for name in ("mode", "uid", "gid") if getattr(self, name) is not None]
 
 
 class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A secret or config file, as a file or an environment variable.
+    """A secret or config, provided to a container as a file or an environment variable.
 
     Attributes:
-        name: the secret or config file.
+        name: the name of the secret or config.
         version: pins a version; by default the newest at deploy time.
         target: the path of the file; by default ``/run/secrets/NAME`` for a secret and ``/NAME`` for a config.
         env: sets this variable instead of creating a file.
@@ -120,9 +126,10 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             version.
         on_change: the effect of a new version, unless `version` is set: ``roll`` replaces the replicas, ``write``
             replaces the file, ``signal`` also sends `signal`, and ``none`` waits for the next deploy.
-        signal: for `on_change: signal`.
-        pinned: the version that the deployment found where `version` is not set. Only the cluster sets it.
-        skipped: set by a rollback, with `version`: the newest version then. A later one replaces `version`.
+        signal: the signal to send with `on_change: signal`.
+        pinned: the version chosen at deploy time if `version` is not set. Only the cluster sets this field.
+        skipped: the newest version at the time of a rollback, which sets it together with `version`. Any later version
+            replaces `version`.
     """
 
     name: Reference
@@ -140,28 +147,30 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def used_version(self) -> int:
-        """The version that containers get; 0 if none was chosen yet."""
+        """The version that containers receive, or 0 if none has been chosen yet."""
         return self.version or self.pinned
 
     @property
     def is_fixed(self) -> bool:
-        """Whether the user has named `version`, so that no later one replaces it."""
+        """Whether the user pinned `version` explicitly, so that newer versions are ignored."""
         return self.version is not None and not self.skipped
 
     @property
     def follows(self) -> bool:
-        """Whether running containers get new versions, without being replaced."""
+        """Whether new versions are delivered to running containers without replacing the containers."""
         return self.version is None and self.on_change in ("signal", "write")
 
     def path(self, kind: DataKind) -> str:
-        """The absolute path of the file in the container."""
+        """Return the absolute path of the file in the container."""
         target = self.target or short(self.name)
         folder = SECRETS_FOLDER if kind == "secret" else "/"
         return target if target.startswith("/") else folder + target
 
 
 class DataDirectory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A read-only directory with only the secrets and configs whose targets are in it. It hides the image's files.
+    """A read-only directory that contains only the secrets and configs whose targets lie inside it.
+
+    The image's own files at that path are hidden.
 
     Attributes:
         mount_path: in the container.
@@ -173,7 +182,7 @@ class DataDirectory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Mounting(Protocol):
-    """A container of a replica, as far as its mounts are concerned: the main one or a `SideContainer`."""
+    """The mount fields shared by a replica's main container and a `SideContainer`."""
 
     @property
     def volumes(self) -> Sequence[VolumeMount]: ...
@@ -192,7 +201,7 @@ class Mounting(Protocol):
 
 
 def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
-    """All mounts of a container, as pairs of field path and path in the container."""
+    """Yield (field path, path in the container) for each of a container's mounts."""
     yield from ((f"volumes[{i}]", mount.mount_path) for i, mount in enumerate(container.volumes))
     yield from ((f"binds[{i}]", mount.mount_path) for i, mount in enumerate(container.binds))
     yield from ((f"scratch[{i}]", mount.mount_path) for i, mount in enumerate(container.scratch))
@@ -201,7 +210,7 @@ def mount_paths(container: Mounting) -> Iterator[tuple[str, str]]:
 
 
 def mount_problems(container: Mounting) -> Iterator[tuple[str, str]]:
-    """Errors in the mounts of one container: pairs of field path and message."""
+    """Yield (field path, message) for each error in a container's mounts."""
     taken: set[str] = set()
     for where, path in mount_paths(container):
         field = where if where.startswith("anonymous_volumes") else f"{where}.mount_path"
@@ -244,8 +253,10 @@ def _volume_problems(where: str, mount: VolumeMount) -> Iterator[tuple[str, str]
 
 
 def sharing_problems(containers: Iterable[tuple[str, Mounting]]) -> Iterator[tuple[str, str]]:
-    """Errors in the scratch directories that the containers of a replica share. `containers` are pairs of field path,
-    such as ``sidecars[0].``, and container."""
+    """Yield an error for each shared scratch directory that a replica's containers configure differently.
+
+    `containers` holds pairs of a field path prefix, such as ``sidecars[0].``, and a container.
+    """
     first: dict[str, tuple[str, ScratchMount]] = {}
     for prefix, container in containers:
         for i, mount in enumerate(container.scratch):
@@ -260,7 +271,7 @@ def sharing_problems(containers: Iterable[tuple[str, Mounting]]) -> Iterator[tup
 
 
 def normal(path: str) -> str:
-    """An absolute path without empty parts: ``/a//b/`` becomes ``/a/b``."""
+    """Normalize an absolute path by removing empty and ``.`` components: ``/a//b/`` becomes ``/a/b``."""
     return "/" + "/".join(part for part in path.split("/") if part not in ("", "."))
 
 

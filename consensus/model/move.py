@@ -1,4 +1,4 @@
-"""Moves: a working replica is replaced by one on a better node."""
+"""Replica moves, in which a working replica is replaced by a new one on a better-suited node."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from msgspec import Struct
 
 
 class Move(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The move of one replica. It is deleted with the replica.
+    """The record of one replica's move to another node. It is deleted together with the replica.
 
     Attributes:
-        task_id: the replica that is replaced.
-        node_id: the node of its replacement.
-        failed_at_s: when the move failed. Failed moves are kept, so that they are not repeated at once.
+        task_id: the replica being replaced.
+        node_id: the destination node.
+        failed_at_s: when the move failed. Failed moves are kept so that they are not retried immediately.
     """
 
     task_id: str

@@ -1,9 +1,10 @@
-"""Namespaces group objects, and users can have permissions in single namespaces.
+"""Namespaces group objects, and permissions can be granted per namespace.
 
 Each app, job, volume, service and backup schedule is in one namespace, and so are the containers, runs and deployments
 that belong to them. A namespace exists while it contains an object. Names are unique within it.
 
-``shop/web`` refers to `web` in namespace `shop`; `consensus.store.names` says what a bare name means.
+``shop/web`` refers to `web` in namespace `shop`; `consensus.store.names` resolves a bare name, which has no namespace
+prefix.
 """
 
 from __future__ import annotations
@@ -23,30 +24,33 @@ Reference = Annotated[str, Meta(pattern=REFERENCE_PATTERN, max_length=127)]
 
 
 class Reach(Struct, frozen=True):
-    """The namespaces in which a user has `permission`."""
+    """The scope of a permission: the namespaces in which a user has `permission`."""
 
     permission: str
     namespaces: tuple[str, ...]
 
 
 def qualified(namespace: str, name: str) -> str:
-    """The reference ``shop/web`` to `web` in namespace `shop`."""
+    """Return the qualified reference to a name, such as ``shop/web`` for `web` in namespace `shop`."""
     return f"{namespace}/{name}"
 
 
 def split(reference: str) -> tuple[str | None, str]:
-    """The namespace in `reference`, None where it has none, and the bare name."""
+    """Split a reference into (namespace, name). The namespace is None for a bare name."""
     namespace, slash, name = reference.rpartition("/")
     return (namespace, name) if slash else (None, reference)
 
 
 def short(reference: str) -> str:
-    """The bare name."""
+    """Return the name without its namespace prefix."""
     return reference.rpartition("/")[2]
 
 
 def name_from(text: str) -> str:
-    """A valid name that resembles `text`. If it cannot be the same, a hash tells it from those of similar texts."""
+    """Convert arbitrary text to a valid name.
+
+    If the text has to be changed, a hash is appended so that similar texts get different names.
+    """
     name = re.sub(r"[^a-z0-9._-]", "-", text.lower()).strip("._-")
     if name == text and len(name) <= _LONGEST:
         return name
@@ -58,29 +62,30 @@ def name_from(text: str) -> str:
 
 
 def in_url(reference: str) -> str:
-    """The end of a URL's path: ``web?namespace=shop``."""
+    """Format a reference as the end of an API URL, such as ``web?namespace=shop``."""
     namespace, name = split(reference)
     return name if namespace is None else f"{name}?namespace={namespace}"
 
 
 def in_command(reference: str, namespace: str) -> str:
-    """The arguments that name a row of `namespace` on the command line: ``web -n shop``.
+    """Format a reference as command-line arguments, such as ``web -n shop``.
 
-    They name `default`, too, because the reader may have chosen another namespace by HIVEMIND_NAMESPACE.
+    The namespace is included even if it is `default`, because the user may have selected another one with
+    HIVEMIND_NAMESPACE.
     """
     return f"{short(reference)} -n {namespace}"
 
 
 def domain(reference: str) -> str:
-    """The name under which containers of every namespace find a service: ``web.shop``."""
+    """Return the DNS name that resolves to a service from any namespace, such as ``web.shop``."""
     namespace, name = split(reference)
     return name if namespace is None else f"{name}.{namespace}"
 
 
 def word(reference: str) -> str:
-    """`reference` without its slash, for engines, file systems and ids: ``web-IN-shop``.
+    """Format a reference without a slash, such as ``web-IN-shop``, for container engines, file names and ids.
 
-    Names have no capitals, so different references never become the same word. A bare name stays as it is.
+    Names contain no capital letters, so different references never collide. A bare name is returned unchanged.
     """
     namespace, name = split(reference)
     return name if namespace is None else f"{name}-IN-{namespace}"

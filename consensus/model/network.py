@@ -1,4 +1,4 @@
-"""The overlay network: the ranges of its addresses, and each node's report about its part."""
+"""The overlay network's address ranges and settings, and the status that each node reports for it."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")
 
 
 class OverlayMode(enum.StrEnum):
-    """How a node sends packets to the containers of other nodes.
+    """How a node sends packets to containers on other nodes.
 
-    `VXLAN` uses a tunnel, except to nodes of the same LAN that answer on the direct path. `HOST_GW` uses only direct
-    routes. With `OFF`, the node takes no part in the overlay.
+    `VXLAN` uses a tunnel, except to nodes on the same LAN that are directly reachable. `HOST_GW` uses only direct
+    routes. With `OFF`, the node does not join the overlay network.
     """
 
     OFF = "off"
@@ -40,7 +40,7 @@ class Encryption(enum.StrEnum):
 
 
 class OverlaySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The settings `overlay.*`."""
+    """The `overlay.*` cluster settings."""
 
     direct: Annotated[
         bool,
@@ -55,13 +55,13 @@ class OverlayStatus(enum.StrEnum):
 
 
 IPV6 = "ipv6"
-"""The name of the capability to use the overlay's IPv6 ranges."""
+"""The name of the node capability that is required to use the overlay's IPv6 ranges."""
 
 
 class Capability(Struct, frozen=True):
-    """Something that a machine has or lacks.
+    """A feature of a node's host system, and whether it is available.
 
-    `detail` names what provides it, or says what is missing and what does not work therefore.
+    `detail` names the provider of the feature, or explains what is missing and what will not work as a result.
     """
 
     name: str
@@ -70,7 +70,7 @@ class Capability(Struct, frozen=True):
 
 
 class OverlayReport(Struct, frozen=True, omit_defaults=True):
-    """The state of the overlay on one node. `reason` says what is missing."""
+    """The status of the overlay network on one node. `reason` explains a degraded or disabled status."""
 
     status: OverlayStatus
     reason: str = ""
@@ -81,13 +81,13 @@ class OverlayReport(Struct, frozen=True, omit_defaults=True):
 
 
 class Network(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The address ranges of the overlay.
+    """The address ranges of the overlay network.
 
     Attributes:
-        ranges: the IPv4 ranges. Nodes get their subnets from them in this order. A range is never removed.
-        ranges6: the IPv6 ranges. With the first one, each container gets a second address.
-        service_range: the range of the services' virtual addresses, which no interface has. It is chosen when the
-            cluster is founded.
+        ranges: the IPv4 ranges. Node subnets are allocated from them in this order. A range is never removed.
+        ranges6: the IPv6 ranges. If there are any, each container also gets an IPv6 address.
+        service_range: the range of the services' virtual IP addresses, which are not assigned to any interface. It is
+            chosen when the cluster is created.
     """
 
     ranges: tuple[str, ...] = (DEFAULT_RANGE,)
@@ -97,9 +97,9 @@ class Network(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def range_problem(text: str, taken: Iterable[str]) -> str | None:
-    """Why `text` cannot become a new range beside those that are `taken`; None if it can.
+    """Return why `text` is not a valid new address range alongside the `taken` ranges, or None if it is.
 
-    The texts get into the replicated audit log, so they must be the same in all versions.
+    The messages are written to the replicated audit log, so they must be identical in all versions.
     """
     if ":" in text:
         return _range6_problem(text, taken)
@@ -133,7 +133,7 @@ def _range6_problem(text: str, taken: Iterable[str]) -> str | None:
 
 
 def in_ranges(ranges: Iterable[str], address: str) -> bool:
-    """Whether `address` is in one of `ranges`."""
+    """Return whether `address` is in any of `ranges`."""
     parsed = ipaddress.ip_address(address)
     return any(parsed in _range(each) for each in ranges)
 
@@ -144,7 +144,7 @@ def _range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
 
 
 def subnets(ranges: Iterable[str]) -> Iterator[str]:
-    """All subnets for nodes in `ranges`, in the order in which they are assigned."""
+    """Yield all node subnets within `ranges`, in allocation order."""
     for network in map(ipaddress.ip_network, ranges):
         bits = SUBNET_BITS if network.version == 4 else SUBNET6_BITS
         yield from map(str, network.subnets(new_prefix=bits))

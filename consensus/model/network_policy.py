@@ -1,10 +1,10 @@
-"""Network policies, with the semantics of Kubernetes.
+"""Network policies with Kubernetes semantics.
 
-A container that no policy selects accepts and opens any connection. Once a policy selects it, only connections that
-some policy allows can pass. This holds for each direction separately.
+A container that no policy selects may accept and open any connection. Once a policy selects the container, only
+connections allowed by some policy can pass. Ingress and egress are evaluated separately.
 
-A policy with a namespace concerns the containers of this namespace, and so do its selectors unless they name another
-one. Without a namespace, all selectors are about the containers of all namespaces.
+A policy with a namespace applies to the containers in that namespace, and its selectors default to that namespace. In a
+policy without a namespace, selectors match containers in all namespaces.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ Direction = Literal["ingress", "egress"]
 
 
 class PortRange(Struct, frozen=True, forbid_unknown_fields=True):
-    """The ports from `port_min` to `port_max`, both included. ICMP has no ports.
+    """An inclusive range of ports from `port_min` to `port_max`. ICMP has no ports.
 
-    Without `port_max` only `port_min` matches, and without both all ports match.
+    If `port_max` is omitted, only `port_min` matches. If both are omitted, all ports match.
     """
 
     protocol: Annotated[str, Meta(pattern=r"(?i)^(tcp|udp|icmp)$")] = "TCP"
@@ -34,7 +34,7 @@ class PortRange(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def bounds(self) -> tuple[int, int] | None:
-        """The first and last port; None for all ports."""
+        """The (first, last) port of the range, or None if all ports match."""
         if self.port_min is None:
             return None if self.port_max is None else (1, self.port_max)
         return self.port_min, self.port_max or self.port_min
@@ -50,9 +50,10 @@ NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 
 
 class LabelExpression(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A condition on the label `key`: it has one of `values` (`In`), or it exists (`Exists`), or the opposite.
+    """A condition on the label `key`, as in Kubernetes' `matchExpressions`.
 
-    `NotIn` also holds for containers without the label.
+    `In` and `NotIn` compare the label with `values`. `Exists` and `DoesNotExist` test for its presence. `NotIn` also
+    matches containers without the label.
     """
 
     key: str
@@ -72,13 +73,13 @@ class LabelExpression(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
 
 class Selector(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Selects the containers that have all of `labels` and meet all `expressions`; without both, all containers.
+    """Selects the containers that match all `labels` and `expressions`. An empty selector matches all.
 
     The label `app` is the name of the container's app, unless the app sets that label itself. In expressions, the label
     `kubernetes.io/metadata.name` is the container's namespace.
 
     Attributes:
-        namespace: by default that of the policy. `*` means all namespaces.
+        namespace: by default the policy's namespace. `*` means all namespaces.
     """
 
     labels: dict[str, str] = field(default_factory=dict)
@@ -86,7 +87,7 @@ class Selector(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
     expressions: list[LabelExpression] = field(default_factory=list)
 
     def within(self, namespace: str | None) -> Selector:
-        """The same selector of a policy without namespace, for a policy in `namespace`."""
+        """Return the selector with its namespace defaulted to `namespace`, the namespace of its policy."""
         return self if self.namespace is not None or namespace is None else replace(self, namespace=namespace)
 
     @property
@@ -113,7 +114,7 @@ class Selector(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
 
 
 class Peer(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The other side of a connection. Exactly one of `ip_block`, a range of addresses, and `selector` is set."""
+    """The remote end of a connection. Exactly one of `ip_block` (a CIDR range) and `selector` is set."""
 
     ip_block: str | None = None
     selector: Selector | None = None
@@ -129,7 +130,7 @@ class IngressRule(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 class EgressRule(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, rename={"from_": "from"}):
     """Allows connections to `ports` of the peers in `to`. An empty list allows all ports, or all peers.
 
-    `from` is another name for `to`; only one of both may be given.
+    `from` is an alias for `to`; only one of the two may be given.
     """
 
     ports: list[PortRange] = field(default_factory=list)
@@ -148,10 +149,10 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """A network policy.
 
     Attributes:
-        policy_types: the directions in which the selected containers may only do what a rule allows. By default
-            ingress, and egress if there are egress rules.
+        policy_types: the directions in which the selected containers' traffic is denied unless a rule allows it. By
+            default ingress, plus egress if there are egress rules.
         traffic_logging: whether the nodes log new connections.
-        encryption_required: whether the overlay must stay encrypted while the policy exists.
+        encryption_required: whether the overlay network must stay encrypted while the policy exists.
     """
 
     name: Name
@@ -167,7 +168,7 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def everywhere(self) -> NetworkPolicy:
-        """The same policy without a namespace: its selectors have their own."""
+        """The equivalent cluster-wide policy, with this policy's namespace moved into its selectors."""
         if self.namespace is None:
             return self
 
@@ -188,19 +189,19 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
 
     def closes(self, direction: Direction) -> bool:
-        """Whether the selected containers may only do what a rule allows in this direction."""
+        """Return whether the policy denies traffic in this direction unless a rule allows it."""
         if self.policy_types is not None:
             return direction in self.policy_types
         return direction == "ingress" or bool(self.egress_rules)
 
     def rules(self, direction: Direction) -> Sequence[Rule]:
-        """The rules for this direction; none if the policy does not restrict it."""
+        """Return the rules for this direction, or an empty list if the policy does not restrict it."""
         if not self.closes(direction):
             return []
         return self.ingress_rules if direction == "ingress" else self.egress_rules
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         if self.namespace is not None and self.selector.namespace not in (None, self.namespace):
             yield "selector.namespace", f"expected none: the policy is about containers in {self.namespace!r}"
         yield from self.selector.problems("selector")

@@ -1,4 +1,4 @@
-"""Nodes: the present and former members of the cluster."""
+"""The replicated records of cluster nodes, both current members and removed ones."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from consensus.model.network import OverlayMode, OverlayReport
 
 MOST_HOST_PATHS = 200
 TENANT_LABEL = "hivemind.tenant"
-"""The label of a node that runs only containers of one tenant, with `isolation_level: hard`: the tenant's id."""
+"""The label that dedicates a node to one tenant with `isolation_level: hard`. Its value is the tenant's id."""
 
 
 class NodeStatus(enum.StrEnum):
-    """The replicated status of a node. It follows gossip with a delay."""
+    """A node's status in the replicated state. It lags behind the gossip protocol's view."""
 
     JOINING = "joining"
     READY = "ready"
@@ -28,7 +28,7 @@ class NodeStatus(enum.StrEnum):
 
 
 class ConditionKind(enum.StrEnum):
-    """Problems of a node that answers."""
+    """The kinds of problems that a running node can have."""
 
     ENGINE_UNAVAILABLE = "engine_unavailable"
     DISK_FULL = "disk_full"
@@ -37,21 +37,22 @@ class ConditionKind(enum.StrEnum):
     NO_ISOLATION = "no_isolation"
     NO_MEMORY_LIMITS = "no_memory_limits"
     UNREACHABLE = "unreachable"
-    """The node does not get the log. The leader sets this condition, and the node itself all others."""
+    """The node is not receiving the Raft log. The leader sets this condition; the node itself reports all others."""
 
     @property
     def stops_work(self) -> bool:
-        """Whether the node cannot start containers."""
+        """Whether this condition prevents the node from starting containers."""
         return self in (ConditionKind.ENGINE_UNAVAILABLE, ConditionKind.DISK_FULL, ConditionKind.UNREACHABLE)
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Something that is wrong with a node.
+    """A current problem of a node.
 
     Attributes:
-        message: the cause, such as the engine's error or the closed ports.
-        since_s: Unix time.
-        domains: for DOMAINS_CLOSED, the reason for each domain, and for all under ""; empty below feature level 5.
+        message: the cause, such as the container engine's error or the list of closed ports.
+        since_s: when the problem began, in Unix time.
+        domains: for DOMAINS_CLOSED, maps each affected domain to the reason. The key "" applies to all domains. Empty
+            below feature level 5.
     """
 
     kind: ConditionKind
@@ -67,7 +68,7 @@ class Taint(Struct, frozen=True, omit_defaults=True):
 
 
 class HostPort(Struct, frozen=True, order=True):
-    """A port of a machine."""
+    """A port number and protocol on a node's host."""
 
     port: int
     protocol: str = "tcp"
@@ -77,9 +78,10 @@ class HostPort(Struct, frozen=True, order=True):
 
 
 class NodeFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node reports about itself when its daemon starts.
+    """The information that a node reports about itself when its daemon starts.
 
-    `overlay_reason` says why the node has no overlay. `overlay_key` is its WireGuard public key in base64.
+    `overlay_reason` explains why the node has no overlay network. `overlay_key` is the node's WireGuard public key in
+    base64.
     """
 
     address: str
@@ -90,24 +92,24 @@ class NodeFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
     engine_version: str = ""
     architecture: str = ""
     emulates: list[str] = field(default_factory=list)
-    """Further architectures that the node runs by emulation."""
+    """Additional CPU architectures that the node can run through emulation."""
     cpu_cores: float = 0.0
     memory_bytes: int = 0
     disk_bytes: int = 0
     labels: dict[str, str] = field(default_factory=dict)
     feature_level: int = 1
-    """The newest level that the daemon knows (consensus/log/features.py)."""
+    """The highest feature level that the daemon supports (consensus/log/features.py)."""
     overlay: OverlayMode = OverlayMode.OFF
     overlay_reason: str = ""
     overlay_key: str = ""
 
     def runs(self, image_architecture: str) -> bool:
-        """Whether the node can run images of this architecture."""
+        """Return whether the node can run images of this architecture."""
         return runs(self.architecture, self.emulates, image_architecture)
 
 
 class RemovedNode(Struct, frozen=True):
-    """The tombstone of a removed node, which is refused everywhere although its certificate is still valid."""
+    """The tombstone of a removed node. All nodes reject that node, even though its certificate is still valid."""
 
     id: str
     removed_at_s: float
@@ -117,19 +119,22 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A member of the cluster.
 
     Attributes:
-        boot_id: the run of the daemon, by which the leader distinguishes a restart from a pause.
+        boot_id: identifies the current run of the daemon, so that the leader can distinguish a restart from a pause.
         drained_tasks: the number of tasks when the drain began.
-        interrupted: the apps that an operation was changing when the maintenance began, with the id of their
-            deployment or "". Their replicas may still start here; see `consensus.queries.resumption`.
-        subnet: the node's part of the overlay's range; `subnet6` is that of IPv6.
-        overlay: the state of the overlay on this node; None until the present run of the daemon has reported it.
-        taken_ports: published ports that another program occupies on this node.
-        host_paths: paths that containers mount → whether they exist on this node. If there are MOST_HOST_PATHS, further
-            ones are unknown.
-        devices: the CDI names of its devices, each with the units that it stands for; see `consensus.model.devices`.
-        holdings: the devices that tasks have got here, by task id. Those of tasks that are gone count for nothing.
-        conditions: the problems that the daemon reported last, at most one of each kind.
-        evacuated: whether replicas that can run elsewhere leave, because a condition has lasted too long.
+        interrupted: maps each app that an operation was changing when maintenance began to its deployment id, or "".
+            Replicas of these apps may still start on this node; see `consensus.queries.resumption`.
+        subnet: the node's IPv4 subnet of the overlay network. `subnet6` is the IPv6 subnet.
+        overlay: the status of the overlay network on this node; None until the current run of the daemon has reported
+            it.
+        taken_ports: published ports that another program is using on this node.
+        host_paths: maps each host path that containers mount to whether it exists on this node. At most MOST_HOST_PATHS
+            paths are tracked; any others are unknown.
+        devices: maps the CDI name of each device to the device units that it represents; see `consensus.model.devices`.
+        holdings: the devices allocated to tasks on this node, by task id. Entries for tasks that no longer exist are
+            ignored.
+        conditions: the problems that the daemon last reported, at most one of each kind.
+        evacuated: whether replicas that can run elsewhere are being moved off the node because a condition has lasted
+            too long.
     """
 
     id: str
@@ -156,36 +161,43 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     holdings: dict[str, Holding] = field(default_factory=dict)
 
     def has_path(self, path: str, *, unless_known: bool) -> bool:
-        """Whether the path exists; `unless_known` while the node has not looked for it."""
+        """Return whether a host path exists on the node.
+
+        If the node has not checked the path yet, return `unless_known`, or True if the node already tracks the maximum
+        number of paths.
+        """
         return self.host_paths.get(path, unless_known or len(self.host_paths) >= MOST_HOST_PATHS)
 
     @property
     def all_labels(self) -> dict[str, str]:
-        """The daemon's own labels, overlaid with those that were set through the API."""
+        """The labels from the daemon's configuration, overridden by the labels set through the API."""
         return {**self.facts.labels, **self.labels}
 
     @property
     def tenant(self) -> str | None:
-        """The tenant whose containers alone may run here."""
+        """The tenant to which this node is dedicated, or None if the node is shared."""
         return self.labels.get(TENANT_LABEL) or self.facts.labels.get(TENANT_LABEL)
 
     def belongs_to(self, tenant: str | None) -> bool:
-        """Whether the node is for the containers of `tenant`; see `State.find_node_tenant`."""
+        """Return whether the node is in the set of nodes for `tenant`; see `State.find_node_tenant`.
+
+        None matches every node, and "" matches the nodes that are not dedicated to a tenant.
+        """
         return tenant is None or (self.tenant or "") == tenant
 
     @property
     def filters_packets(self) -> bool:
-        """Whether it is part of the overlay, where packets between containers are checked."""
+        """Whether the node is part of the overlay network, where traffic between containers is filtered."""
         return self.subnet is not None and self.facts.overlay is not OverlayMode.OFF
 
     @property
     def holds_tasks(self) -> bool:
-        """Whether its tasks count as alive. Containers keep running while their daemon restarts."""
+        """Whether the node's tasks are considered alive. Containers keep running while their daemon restarts."""
         return self.status in (NodeStatus.READY, NodeStatus.RESTARTING)
 
     @property
     def may_have_bound(self) -> bool:
-        """Whether tasks that are bound to this node may start here, which maintenance does not prevent."""
+        """Whether tasks that are bound to this node may start on it. Maintenance mode does not prevent that."""
         return self.status is NodeStatus.READY and not self.draining and self.obstacle is None
 
     @property
@@ -194,7 +206,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def obstacle(self) -> NodeCondition | None:
-        """The first condition that prevents the start of containers."""
+        """The first condition that prevents the node from starting containers, or None."""
         return next((condition for condition in self.conditions if condition.kind.stops_work), None)
 
     def condition(self, kind: ConditionKind) -> NodeCondition | None:
@@ -202,7 +214,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def normalize_host_name(host_name: str) -> str:
-    """Return the part of a host name with which a generated node ID begins."""
+    """Convert a host name to the prefix of a generated node ID."""
     return re.sub(r"[^a-z0-9-]+", "-", host_name.split(".")[0].lower()).strip("-")[:40]
 
 
@@ -212,6 +224,6 @@ def strip_id_suffix(node_id: str) -> str:
 
 
 def name_nodes(node_ids: Iterable[str]) -> str:
-    """The ids for a message, of which the first three are spelt out: ``n1, n2, n3 and 4 more``."""
+    """Format node ids for a message, listing at most three: ``n1, n2, n3 and 4 more``."""
     ids = sorted(set(node_ids))
     return ", ".join(ids[:3]) + (f" and {len(ids) - 3} more" if ids[3:] else "")

@@ -1,4 +1,4 @@
-"""Node pools: groups of equal cloud machines whose number follows what containers need."""
+"""Node pools: autoscaled groups of identical cloud machines."""
 
 from __future__ import annotations
 
@@ -14,26 +14,27 @@ from consensus.model.node import NodeFacts
 from consensus.model.quantity import Duration, duration_problems, duration_s
 
 PoolName = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9-]{0,50}[a-z0-9])?\Z", max_length=52)]
-"""Machines are called after their pool: ``workers-3f9a1c42``."""
+"""The pool's name is the prefix of its machines' names: ``workers-3f9a1c42``."""
 MachineCount = Annotated[int, Meta(ge=0, le=1000)]
 HOURS_A_MONTH = 730
 
 
 class NodePool(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Equal cloud machines, of which there are as many as containers need.
+    """A group of identical cloud machines that is scaled automatically to fit the containers.
 
     Attributes:
-        min, max: the bounds of the number of machines.
+        min, max: the minimum and maximum number of machines.
         provider: the name of a cloud provider.
-        instance_type: changes of this and of the following fields apply to new machines.
-        disk_size_gb: 0 for that of the type or the image.
-        image: in the provider's words; by default the newest Debian.
-        network, ssh_keys: by default those of the provider.
-        tags: of the machines at the provider.
-        labels: of the nodes.
-        remove_after: how long a machine must not have been needed before it is removed.
-        monthly_cost_limit: of all machines, in the provider's currency.
-        hourly_price: of one machine, in the same currency. By default the provider's; Google does not tell its prices.
+        instance_type: the machine type. Changes to this field and the following ones apply only to new machines.
+        disk_size_gb: the disk size; 0 for the default of the instance type or image.
+        image: the provider's name for the OS image; by default the newest Debian.
+        network, ssh_keys: by default the values configured for the provider.
+        tags: the tags to set on the machines at the provider.
+        labels: the labels to set on the nodes.
+        remove_after: how long a machine must be unneeded before it is removed.
+        monthly_cost_limit: the limit for all machines together, in the provider's currency.
+        hourly_price: the price of one machine, in the same currency. By default the price reported by the provider;
+            Google does not report prices.
     """
 
     name: PoolName
@@ -71,21 +72,22 @@ class NodePool(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
         )
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         if self.max < self.min:
             yield "max", f"expected at least min ({self.min}), got {self.max}"
         yield from duration_problems(self, ("remove_after",))
 
 
 class NodePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What the leader last found about a pool.
+    """The latest status of a node pool, as determined by the leader.
 
     Attributes:
-        message: what the pool does, or why it does not do what containers need; "" if there is nothing to do.
-        is_problem: whether a user should know.
-        instance_type: the type that the following fields are about.
-        hourly_price: None if the provider does not tell it.
-        facts: of the last node of this type, for the size of the next one. None before the first has joined.
+        message: the scaling action in progress, or why the pool cannot scale as needed; "" if there is nothing to do.
+        is_problem: whether the message needs a user's attention.
+        instance_type: the instance type to which the following fields apply.
+        hourly_price: None if the provider does not report prices.
+        facts: the facts of the latest node of this type, used to predict the size of the next node. None until the
+            first node has joined.
     """
 
     name: str

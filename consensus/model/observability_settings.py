@@ -1,4 +1,4 @@
-"""Settings of what leaves the cluster for other systems: `metrics.*`, `tracing.*` and `logging.*`."""
+"""Cluster settings for exporting metrics, traces and logs: `metrics.*`, `tracing.*` and `logging.*`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SecretName = Annotated[
 
 
 class MetricsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Every node serves its metrics at a port of their own, without a login, if `port` is not 0."""
+    """The `metrics.*` settings. Unless `port` is 0, every node serves unauthenticated metrics on that port."""
 
     port: Annotated[
         int, Meta(ge=0, le=65535, description="the port at which every node serves metrics without a login; 0: none")
@@ -55,7 +55,7 @@ class MetricsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class TracingSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Every node sends its spans to `endpoint` if there is one."""
+    """The `tracing.*` settings. If `endpoint` is set, every node sends its spans there."""
 
     endpoint: Annotated[
         str,
@@ -80,7 +80,7 @@ class TracingSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class LoggingSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Every node sends the logs of its containers and of its daemon to `endpoint` if there is one."""
+    """The `logging.*` settings. If `endpoint` is set, every node sends its container and daemon logs there."""
 
     endpoint: Annotated[
         str,

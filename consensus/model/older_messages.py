@@ -1,7 +1,8 @@
-"""Recovers state from the sentences of older nodes, which stored nothing else. No other code parses a message.
+"""Parses the status messages of older versions, which stored some state only as human-readable text.
 
-Nodes of two versions must apply an entry alike, so the results are those that the released versions got, with their
-gaps: of more than eight closed ports, a sentence names only the first. The wording here never changes.
+No other code parses messages. Nodes of different versions must apply a log entry identically, so these functions
+reproduce the results of the released versions, including their flaws: for example, a message lists only the first eight
+closed ports. The strings in this module must never change.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _STAGES = {
 
 @lru_cache(maxsize=256)
 def read_findings(message: str) -> Findings:
-    """Return the findings in the message of a task's status from before feature level 5."""
+    """Parse the findings (diagnosed problems) from a task status message written before feature level 5."""
     if message.startswith("nothing listens on "):
         return (_read_closed_ports(message),)
     if message.startswith("keeps crashing: "):
@@ -36,7 +37,7 @@ def read_findings(message: str) -> Findings:
 
 
 def _read_closed_ports(message: str) -> TaskFinding:
-    """Read a message such as ``nothing listens on 8080, 9000-9010 in web-1 yet; it listens on 80``."""
+    """Parse a message such as ``nothing listens on 8080, 9000-9010 in web-1 yet; it listens on 80``."""
     closed = message.partition(" in ")[0].partition(" and ")[0]
     ports = tuple((int(first), int(last or first)) for first, last in re.findall(r"([0-9]+)(?:-([0-9]+))?", closed))
     _, has_others, others = message.partition("; it listens on ")
@@ -48,9 +49,10 @@ def _read_closed_ports(message: str) -> TaskFinding:
 
 
 def read_wait(message: str) -> Wait | None:
-    """Return the wait in the message of a task from before feature level 3; None if it describes none.
+    """Parse the reason why a task is waiting from a message written before feature level 3.
 
-    The apps of `AwaitsApps` are left out, because no decision depends on them.
+    Returns None if the message does not describe a wait. The app names of `AwaitsApps` are left empty, because no
+    decision depends on them.
     """
     if not message.startswith("waits for "):
         return None
@@ -61,17 +63,20 @@ def read_wait(message: str) -> Wait | None:
 
 
 def read_machine_stage(message: str) -> str:
-    """Return the `MachineStage` in the message of a cloud machine from before feature level 5; "" if it has none."""
+    """Parse the `MachineStage` from a cloud machine's message written before feature level 5, or return ""."""
     return next((stage for beginning, stage in _STAGES.items() if message.startswith(beginning)), "")
 
 
 def read_machine_failure(message: str) -> str:
-    """Return the message of a failed cloud machine from before feature level 5, without what its deletion awaits."""
+    """Return the failure reason from a cloud machine's message written before feature level 5.
+
+    The suffix that explains why the machine has not been deleted yet is removed.
+    """
     return message.partition(" Not deleted yet: ")[0]
 
 
 def read_domain_problems(message: str) -> dict[str, str]:
-    """Return `NodeCondition.domains` for the message of a condition from before feature level 5."""
+    """Parse `NodeCondition.domains` from a condition's message written before feature level 5."""
     problems: dict[str, str] = {}
     for problem in message.split("; "):
         name, colon, reason = problem.partition(": ")
@@ -80,6 +85,6 @@ def read_domain_problems(message: str) -> dict[str, str]:
 
 
 def read_awaited_decision(message: str) -> str | None:
-    """Return `awaits` for the status of a deployment that a node before version 0.5.0 has sent."""
+    """Parse the `awaits` field from a deployment status sent by a node older than version 0.5.0."""
     decisions = {"Waiting for promotion": "promotion", "Waiting for the name of the winner": "winner"}
     return next((decision for beginning, decision in decisions.items() if message.startswith(beginning)), None)

@@ -1,4 +1,8 @@
-"""The terms of the table of conflicts (`consensus.queries.operations`), and the rows of operations without another."""
+"""Types for detecting conflicts between long-running operations, such as backups, deploys and restores.
+
+`Activity` and `Step` index the conflict table in `consensus.queries.operations`. `Operation` records a running
+operation that has no stored record of its own.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from msgspec import Struct
 
 
 class Activity(enum.StrEnum):
-    """A stage of a long operation, as far as it affects other operations."""
+    """A stage of a running operation that may block other operations."""
 
     BACKUP = "backup"
     DEPLOY = "deploy"
@@ -32,7 +36,7 @@ class Activity(enum.StrEnum):
 
 
 class Step(enum.StrEnum):
-    """The start of an operation, or of a stage that disturbs more than the one before."""
+    """An action that is checked for conflicts: starting an operation, or entering a more disruptive stage."""
 
     STACK_BACKUP = "stack-backup"
     VOLUME_BACKUP = "volume-backup"
@@ -55,14 +59,17 @@ class Step(enum.StrEnum):
 
 
 class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An operation that one daemon runs, mostly for the duration of a request. It ends with that daemon at the latest.
+    """The record of an operation that one daemon is running, usually for the duration of a request.
+
+    The operation ends at the latest when that daemon stops.
 
     Attributes:
-        step: what it asks the table for. `activity` is what it does once it may start.
-        title: such as ``the restore of volume data``.
-        stack: with `volume`, the key of the volume whose data it replaces; "" if there is none.
-        node_id: where it puts the data.
-        driver: with `boot_id`, the node and the daemon that run it.
+        step: the action to check against the conflict table. `activity` is the operation's stage once it is allowed to
+            start.
+        title: a description for messages, such as ``the restore of volume data``.
+        stack: the affected stack, or "". `volume` is the key of the volume whose data the operation replaces, or "".
+        node_id: the node to which the data is written.
+        driver: the node that runs the operation. `boot_id` identifies the run of its daemon.
     """
 
     id: str

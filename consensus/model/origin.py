@@ -1,4 +1,4 @@
-"""The origin of a command: the user, the request, its conditions and its idempotency key."""
+"""Metadata about the API request behind a Raft command: user, preconditions and idempotency key."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ ONCE_TTL_S = 24 * 3600.0
 
 
 class Once(Struct, frozen=True, omit_defaults=True):
-    """A client's Idempotency-Key, and a fingerprint of the request that has it.
+    """A client's Idempotency-Key, and a fingerprint of the request that carried it.
 
-    `context` is what the API needs to rebuild the response, sealed with the member key.
+    `context` holds the data that the API needs to rebuild the response, encrypted with the cluster's member key.
     """
 
     key: str
@@ -25,9 +25,9 @@ class Once(Struct, frozen=True, omit_defaults=True):
 
 
 class Guard(Struct, frozen=True):
-    """A client's If-Match header: the command is refused unless the row has this digest (consensus/encoding/digest.py).
+    """A precondition from an If-Match header: the command is refused unless the row has this digest.
 
-    `*` matches any row, but the row must exist.
+    The digest `*` matches any existing row. Digests are computed in consensus/encoding/digest.py.
     """
 
     table: str
@@ -36,23 +36,23 @@ class Guard(Struct, frozen=True):
 
 
 class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The request of a user that led to a command.
+    """The user request that caused a command.
 
     Attributes:
         address: the client's address.
         action: the operation, such as ``POST /deploy``.
         target: the path of the request.
-        reach: for each command (a batch has several), the namespaces in which the user may do it; None for all
-            namespaces. Empty if the user may do all of them in all namespaces.
-        trace: the ids of the trace and of the request's span, in hexadecimal digits; "" if the request is not traced.
-        key_id: the API key of the request, or "". The command is refused if the key was revoked meanwhile.
-        credentials_version: the user's, if the request had a token or a password; else 0. The command is refused if the
-            user has another one by now.
-        login: with `session_id` and `objects`, for the audit log; see `AuditNote`.
-        run_id: the run of a pipeline that sent the request for the user, or "". The command is refused unless its
-            attempt `run_attempt` still goes on, so an older run never overwrites a newer one.
-        premises: the rows from which the command was derived, with the digest "" for a missing one. The command is
-            refused if one has changed.
+        reach: for each command in the batch, the namespaces in which the user is authorized to run it, or None for all
+            namespaces. Empty if the user may run every command in all namespaces.
+        trace: the trace id and the request's span id in hexadecimal; "" if the request is not traced.
+        key_id: the API key used for the request, or "". The command is refused if the key has since been revoked.
+        credentials_version: the version of the user's credentials if the request used a token or a password, otherwise
+            0. The command is refused if the version has since changed.
+        login: recorded in the audit log, as are `session_id` and `objects`; see `AuditNote`.
+        run_id: the pipeline run that sent the request on the user's behalf, or "". The command is refused unless
+            attempt `run_attempt` of that run is still in progress, so an older run never overwrites a newer one.
+        premises: the digests of the rows from which the command was computed, with "" for a missing row. The command is
+            refused if any of these rows has changed.
     """
 
     user_id: str
@@ -74,7 +74,10 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class OnceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The outcome of a request with an Idempotency-Key. A repeated request gets the same answer and does nothing."""
+    """The stored outcome of a request with an Idempotency-Key.
+
+    A repeated request gets the same response and has no further effect.
+    """
 
     key: str
     fingerprint: str
@@ -84,11 +87,12 @@ class OnceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StoredResponse(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The response to a request with an Idempotency-Key, or the claim of the daemon that is running the request.
+    """The stored response to a request with an Idempotency-Key, or a claim that the request is in progress.
 
     Attributes:
-        sealed: the request's context and response, sealed with the member key.
-        node_id: with `boot_id`, the daemon that holds the claim; "" in a response.
+        sealed: the request's context and response, encrypted with the cluster's member key.
+        node_id: together with `boot_id`, identifies the daemon that is running the request; "" once there is a
+            response.
     """
 
     key: str
@@ -106,7 +110,7 @@ R = TypeVar("R", OnceRecord, StoredResponse)
 
 
 def scope_key(user_id: str, key: str) -> str:
-    """Return an idempotency key with its user, so that equal keys of different users do not collide."""
+    """Prefix an idempotency key with the user id, so that equal keys of different users do not collide."""
     return f"{user_id}/{key}"
 
 

@@ -1,4 +1,7 @@
-"""For whom an object acts when no request drives it."""
+"""Ownership of objects that act in the background, such as pipelines, jobs and backup schedules.
+
+These objects act without an API request, so the cluster records the user on whose behalf they act.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,11 @@ OWNED_TABLES: Mapping[DelegateKind, str] = {
     "alert-receiver": "alert_receivers",
     "export": "settings",
 }
-"""The tables that hold the objects of each kind."""
+"""Maps each kind of owned object to the table that stores it."""
 AuthorRights = Literal["nodes", "cluster", "namespaces"]
-"""What the author of something stored may change: also nodes, apps of all namespaces, or only those of some."""
+"""The permission level of an object's author: may also change nodes, may change apps in all namespaces, or is limited
+to some namespaces.
+"""
 
 
 def find_least(*rights: AuthorRights) -> AuthorRights:
@@ -26,11 +31,12 @@ def find_least(*rights: AuthorRights) -> AuthorRights:
 
 
 class Person(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A user for whom something acts.
+    """A user on whose behalf an object acts.
 
     Attributes:
-        key_id: the API key that limits the user's rights, or "". Only git stacks have one, because only their runs can
-            do more than the key was checked for. A backup must not end when a key is rotated.
+        key_id: the API key that limits the user's permissions, or "". Only stacks deployed from git have one, because
+            only their runs can do more than the key was originally checked for. Other objects, such as backups, must
+            keep working when a key is rotated.
     """
 
     user_id: str
@@ -38,12 +44,12 @@ class Person(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class NodePower(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An object's leave to use power over nodes.
+    """A grant that allows an object to use node-level privileges.
 
     Attributes:
-        by: who has granted it, and must still have it; None if that user was deleted.
-        provisional: whether it came with the creation of a pipeline. It then ends with the first deploy that succeeds
-            without it, and with the first edit by somebody who lacks it.
+        by: the user who made the grant and must still hold these privileges; None if that user was deleted.
+        provisional: whether the grant was made implicitly when a pipeline was created. Such a grant ends with the first
+            deploy that succeeds without it, or the first edit by a user who lacks the privileges.
     """
 
     by: Person | None
@@ -51,12 +57,13 @@ class NodePower(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Ownership(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The owner of an object. Objects from before feature level 5 have no row until somebody adopts them.
+    """The owner of an object. Objects created before feature level 5 have no owner until a user adopts them.
 
     Attributes:
-        key: of the object's row; for an export, its section of the settings.
+        key: the key of the object's row; for an export, its section of the settings.
         owner: None if that user was deleted.
-        chosen_by: by the fields of `map_destinations`, the user other than the owner who has set it; "" if deleted.
+        chosen_by: for each destination field (see `map_destinations`) that was set by a user other than the owner, that
+            user's id; "" if the user was deleted.
     """
 
     kind: DelegateKind
@@ -71,7 +78,7 @@ class Ownership(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def user_ids(self) -> list[str]:
-        """Of its owner, and of whoever has granted its power."""
+        """The ids of the owner and of the user who granted the node-level privileges."""
         people = (self.owner, None if self.node_power is None else self.node_power.by)
         return [person.user_id for person in people if person is not None]
 

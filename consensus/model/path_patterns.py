@@ -1,7 +1,7 @@
-"""Patterns of paths with the syntax of ``.dockerignore``.
+"""Path matching with ``.dockerignore`` syntax.
 
-Source: moby/patternmatcher, with which Docker and BuildKit read them. The last pattern that matches a path, or one of
-its directories, decides.
+Follows moby/patternmatcher, which Docker and BuildKit use. The last pattern that matches a path or any of its parent
+directories determines the result.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ _SPECIAL = re.compile(r"[*?\[\]\\]")
 
 
 class PatternError(ValueError):
-    """A pattern is wrong; the text names it."""
+    """A pattern is invalid. The message quotes the pattern."""
 
 
 class Pattern(Struct, frozen=True, dict=True):
-    """One line. `text` is its normalized path, without the ``!`` that `excludes` stands for.
+    """One parsed pattern line.
 
-    `parts` are the regular expressions of the pattern's characters and wildcards.
+    `text` is the normalized pattern without a leading ``!``, whose presence is recorded in `excludes`. `parts` holds
+    one regular expression for each character or wildcard.
     """
 
     text: str
@@ -38,19 +39,22 @@ class Pattern(Struct, frozen=True, dict=True):
 
     @cached_property
     def _whole(self) -> re.Pattern[str]:
-        """Compiled at its first use, because requests only validate patterns, and compiling takes far longer."""
+        """The regular expression for the whole pattern.
+
+        It is compiled lazily, because API requests only validate patterns, and compiling takes far longer.
+        """
         return re.compile("".join(self.parts), re.DOTALL)
 
     def matches(self, places: Sequence[str]) -> bool:
-        """Whether one of `places` matches: a path, followed by any of its directories."""
-        # The regular expression tries every way to share the path among the stars.
+        """Return whether the pattern matches any of `places`: a path, followed by its parent directories."""
+        # The regular expression backtracks over every way to split the path among the wildcards.
         if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
             return any(map(self._whole.fullmatch, places))
         return not _find_ends(self.parts, places[0]).isdisjoint(map(len, places))
 
 
 def _find_ends(parts: Iterable[str], path: str) -> set[int]:
-    """The lengths of the beginnings of `path` that match, in time proportional to the path times the pattern."""
+    """Return the lengths of all prefixes of `path` that match, in O(path length * pattern length) time."""
     ends = {0}
     for part in parts:
         if not ends:
@@ -70,14 +74,14 @@ def _find_ends(parts: Iterable[str], path: str) -> set[int]:
 
 
 class PathPatterns:
-    """Patterns that begin with ``!`` take away what earlier ones match."""
+    """An ordered list of path patterns. A pattern that starts with ``!`` excludes earlier matches."""
 
     def __init__(self, lines: Iterable[str]) -> None:
-        """Empty lines and those with ``#`` at their beginning are left out. Raises PatternError."""
+        """Parse the lines, skipping empty lines and ``#`` comments. Raises PatternError."""
         self._patterns = [pattern for line in lines if (pattern := parse_pattern(line)) is not None]
 
     def match(self, path: str) -> bool:
-        """`path` is relative, with slashes."""
+        """Return whether the patterns match `path`, which is relative and separated by slashes."""
         places = [path]
         while "/" in places[-1]:
             places.append(places[-1].rpartition("/")[0])
@@ -89,7 +93,7 @@ class PathPatterns:
 
 
 def parse_pattern(line: str) -> Pattern | None:
-    """Return None for a comment or an empty line. Raises PatternError."""
+    """Parse one line, returning None for a comment or an empty line. Raises PatternError."""
     text = line.strip()
     if not text or line.startswith("#"):
         return None
@@ -110,7 +114,11 @@ def parse_pattern(line: str) -> Pattern | None:
 
 
 def _translate(pattern: str) -> tuple[str, ...]:
-    """``**`` is any number of directories, ``*`` and ``?`` are within one. ``**.log`` matches by the suffix."""
+    """Translate a pattern into a sequence of regular expressions.
+
+    ``**`` matches any number of directories, while ``*`` and ``?`` match within one path component. A pattern such as
+    ``**.log`` matches by suffix.
+    """
     if pattern.startswith("**") and not pattern.startswith("**/") and not _SPECIAL.search(pattern, 2):
         return (_ANYTHING, *map(re.escape, pattern[2:]))
     parts, position = [], 0

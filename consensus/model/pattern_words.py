@@ -1,4 +1,4 @@
-"""Words for the patterns of fields, which people read in place of regular expressions."""
+"""Rewrites validation errors so that they describe the expected format instead of quoting a regex."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consensus.model.namespace import NAME_PATTERN, REFERENCE_PATTERN
 
 _COMPLAINT = re.compile(r"Expected `str` matching regex '(?P<pattern>.*)'")
 _WORDS = re.compile(r"\(\?i\)\^\((?P<words>[\w|]+)\)\$")
-"""The pattern of a field that takes some words in any letter case."""
+"""Matches the regex of a field that accepts a fixed set of case-insensitive words."""
 _NAME = "a name such as my-app: up to 63 of a-z, 0-9, . _ and -"
 _FORMS = {
     NAME_PATTERN: _NAME,
@@ -29,9 +29,12 @@ _FORMS = {
 
 
 def reword_pattern(complaint: str) -> str:
-    """Return msgspec's `complaint` about a text with words for its pattern; others are returned as they are."""
+    """Return msgspec's error message with a known regex replaced by a plain description.
+
+    Other messages are returned unchanged.
+    """
     match = _COMPLAINT.fullmatch(complaint)
-    # msgspec prints the pattern as Python does.
+    # msgspec prints the pattern with Python's backslash escaping.
     pattern = "" if match is None else match["pattern"].replace("\\\\", "\\")
     if words := _WORDS.fullmatch(pattern):
         return f"expected one of {', '.join(words['words'].split('|'))}"

@@ -1,4 +1,7 @@
-"""Pipelines build, test and deploy an app or a stack from a git repository. Each time is a run (pipeline_run.py)."""
+"""CI/CD pipelines, which build, test and deploy an app or a stack from a git repository.
+
+Each execution of a pipeline is a run (pipeline_run.py).
+"""
 
 from __future__ import annotations
 
@@ -37,16 +40,17 @@ Url = Annotated[str, Meta(min_length=1, max_length=2048)]
 
 
 class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How to build the repository.
+    """The build settings of a pipeline.
 
     Attributes:
-        build_command: for the shell of `docker_image`, in the repository's directory.
-        docker_image: the image in which commands run, unless their step has one.
-        build_args: environment variables of all commands, and the arguments of the Dockerfile.
+        build_command: a shell command that runs in `docker_image`, in the repository's directory.
+        docker_image: the image in which commands run, unless their step has its own image.
+        build_args: environment variables for all commands, also passed to the Dockerfile as build arguments.
         dockerfile: the path of the Dockerfile in the repository.
-        submodules: whether to get the submodules; otherwise their directories are empty.
-        lfs: whether to get the files in Git LFS; otherwise they contain their pointers.
-        host_key: the public keys of the SSH server, one in each line; by default the first one that it shows.
+        submodules: whether to fetch submodules; otherwise their directories are empty.
+        lfs: whether to fetch Git LFS files; otherwise they contain only pointers.
+        host_key: the SSH server's public keys, one per line. By default, the key seen at the first connection is
+            trusted.
     """
 
     build_command: Command = ""
@@ -59,13 +63,13 @@ class PipelineBuild(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class PipelineDeployment(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How to deploy the image. An existing app keeps all other settings.
+    """How a pipeline deploys the built image. An existing app keeps all its other settings.
 
     Attributes:
-        strategy: by default that of the app.
+        strategy: the update strategy; by default the app's own.
         environment: the value of the app's label ``environment``.
-        replicas: by default as many as the app has, or 1 for a new one.
-        app: the app's name; by default that of the pipeline.
+        replicas: by default the app's current number of replicas, or 1 for a new app.
+        app: the app's name; by default the pipeline's name.
     """
 
     strategy: Strategy | None = None
@@ -79,7 +83,7 @@ class PipelineTests(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         reports_path: a JUnit report, or a directory with reports.
-        timeout_seconds: for `test_command`; by default 30 minutes.
+        timeout_seconds: the time limit for `test_command`; by default 30 minutes.
     """
 
     test_command: Command = ""
@@ -88,10 +92,10 @@ class PipelineTests(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class PipelineRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The limits of runs.
+    """The time and history limits for a pipeline's runs.
 
     Attributes:
-        timeout: for all steps until the deployment, which has its own.
+        timeout: the limit for all steps before the deployment, which has its own timeout.
         history: how many runs are kept, with their logs.
     """
 
@@ -100,26 +104,27 @@ class PipelineRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 FIRST_POLL_INTERVAL = "1m"
-"""Of a stack that polls until it has a webhook."""
+"""The poll interval of a stack that polls its repository until a webhook is set up."""
 BACKUP_POLL_S = 300.0
 
 
 class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What a pipeline does.
+    """The configuration of a pipeline.
 
     Attributes:
-        repository_url: of a git repository, such as ``https://github.com/user/repo`` or ``git@host:user/repo``.
+        repository_url: the git repository, such as ``https://github.com/user/repo`` or ``git@host:user/repo``.
         repository_secret: the name of a secret with an access token, ``user:password``, or a private SSH key.
-        poll_interval: how often to look for a new commit or tag, such as ``5m``; by default never.
-        trigger_config: what begins a run; by default all pushes to the branch.
-        steps: commands in containers, in this order. `build_command` and `test_command` are the short form of two.
-        cache_config: directories that stay between runs.
-        run_config: how long a run may take, and how many are kept.
-        deployment_config: without it, nothing is deployed.
-        webhook_url: gets a POST request when a run begins and when it ends.
+        poll_interval: how often to poll for a new commit or tag, such as ``5m``; by default never.
+        trigger_config: the events that start a run; by default all pushes to the branch.
+        steps: commands that run in containers, in order. `build_command` and `test_command` are shorthand for two
+            steps.
+        cache_config: directories that persist between runs.
+        run_config: how long a run may take, and how many runs are kept.
+        deployment_config: how to deploy the image. If omitted, the image is not deployed.
+        webhook_url: receives a POST request when a run starts and when it ends.
         webhook_secret: the name of a secret that signs these requests, as GitHub signs webhooks.
-        status_config: the git server shows the status of each commit that is built; by default it does not.
-        stack_config: with it, the pipeline deploys the stack of its name from files in the repository.
+        status_config: if set, the status of each built commit is reported to the git server.
+        stack_config: if set, the pipeline deploys the stack of the same name from files in the repository.
     """
 
     repository_url: Url
@@ -139,7 +144,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     stack_config: PipelineStack | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         yield from self._repository_problems()
         if not is_ref(self.branch):
             yield "branch", f"expected the name of a branch, got {self.branch!r}"
@@ -217,7 +222,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def triggers(self) -> PipelineTriggers:
-        """`trigger_config`, with the folder of a stack as the default of its paths."""
+        """The effective triggers: `trigger_config`, with `paths` defaulting to the stack's folder."""
         given = self.trigger_config
         if self.stack_config is None or given.paths or given.tags:
             return given
@@ -225,7 +230,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def commands(self) -> list[PipelineStep]:
-        """The steps with commands: `steps`, or those that `build_command` and `test_command` stand for."""
+        """The command steps: `steps` if set, otherwise steps built from `build_command` and `test_command`."""
         if self.steps:
             return self.steps
         build, test = self.build_config, self.test_config
@@ -237,12 +242,12 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def images(self) -> list[str]:
-        """The images in which its commands run."""
+        """The images in which the pipeline's commands run."""
         return [step.image or self.build_config.docker_image for step in self.commands]
 
     @property
     def secrets(self) -> dict[str, str]:
-        """The names of the secrets that it uses, by the path of their field."""
+        """The names of all secrets that the pipeline uses, keyed by field path."""
         steps = enumerate(self.steps)
         used = {f"steps[{i}].secrets[{k}].name": each.name for i, one in steps for k, each in enumerate(one.secrets)}
         if self.stack_config is not None:
@@ -263,7 +268,7 @@ def _url_problems(name: str, text: str, schemes: tuple[str, ...]) -> Iterator[tu
 
 
 def is_ref(name: str) -> bool:
-    """Whether it can be the name of a branch or a tag: the rules of git check-ref-format."""
+    """Return whether `name` is a valid branch or tag name, by the rules of git check-ref-format."""
     parts = name.split("/")
     return (
         not any(char in " ~^:?*[\\" or not char.isprintable() for char in name)
@@ -276,24 +281,26 @@ def is_ref(name: str) -> bool:
 
 
 class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A pipeline as the cluster stores it.
+    """A pipeline's stored state.
 
     Attributes:
         next_number: the number of the next run.
-        hook: the id in the URL of its webhook, from which the secret is made, too; "" if it has none.
+        hook: the id in the incoming webhook's URL, from which the webhook secret is also derived; "" if there is no
+            webhook.
         deliveries: the ids of the latest requests to the webhook.
-        scheduled_until_s: the last instant of the schedule that has begun a run, in Unix seconds.
-        newest: the newest commit of the branch, or the newest tag, that a run was begun for.
-        author_rights: the least of those who have written the spec since it got its owner.
-        pinned_host_key: the key that its SSH server showed at the first connection.
-        owner: of a stack's pipeline. From feature level 5 on, its `Ownership` takes precedence.
-        preview_of: set if it deploys the preview of a pull request. Its spec then follows that of the original stack.
-        deployed: the commit that the pipeline of a stack has last deployed with success.
-        installed: the commit of a later rollback, restore or other deploy. Its hash is "" if that has no commit.
-        seen_at_s: when a poll has last read the repository, in Unix seconds, and to some minutes; 0 if none has.
-        poll_error: why the latest polls have failed; "" if they have not.
-        read_paths: what the deploys of a stack have read outside of its folder; ``.`` stands for everything.
-        ignored_file: what the last run of a stack has found for another build method.
+        scheduled_until_s: the latest scheduled time that started a run, in Unix seconds.
+        newest: the newest commit on the branch, or the newest tag, for which a run was started.
+        author_rights: the lowest permission level among the users who have written the spec since it got its owner.
+        pinned_host_key: the key that the SSH server presented at the first connection.
+        owner: the owner of a stack's pipeline. From feature level 5 on, the `Ownership` row takes precedence.
+        preview_of: set if the pipeline deploys a pull request's preview. Its spec then tracks the original stack's
+            spec.
+        deployed: the commit that a stack's pipeline last deployed successfully.
+        installed: the commit of a later rollback, restore or other deploy. The hash is "" if that deploy had no commit.
+        seen_at_s: when a poll last read the repository, in Unix seconds and accurate to a few minutes; 0 if never.
+        poll_error: why the latest polls failed; "" if they succeeded.
+        read_paths: the paths outside the stack's folder that its deploys have read; ``.`` means the whole repository.
+        ignored_file: a file for a different build method that the stack's last run found and ignored.
     """
 
     name: str
@@ -323,7 +330,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def triggers(self) -> PipelineTriggers:
-        """Those of its spec. Unless a user has named the paths, they include `read_paths`."""
+        """The spec's triggers, extended by `read_paths` unless the user configured the paths explicitly."""
         triggers = self.spec.triggers
         if not (self.read_paths and triggers.paths) or self.spec.trigger_config.paths:
             return triggers
@@ -333,7 +340,10 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def poll_s(self) -> float | None:
-        """The seconds between polls; None if there are none. Stacks poll beside a webhook, whose calls get lost."""
+        """The poll interval in seconds, or None if the repository is not polled.
+
+        Stacks poll even if they have a webhook, because webhook calls can get lost.
+        """
         if self.spec.poll_interval is not None:
             return duration_s(self.spec.poll_interval)
         if self.is_waiting_for_webhook:
@@ -351,12 +361,15 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def secret_namespace(self) -> str:
-        """The namespace of the secrets that its spec names. Those of a preview stay where its files cannot reach."""
+        """The namespace in which the spec's secrets are looked up.
+
+        A preview's secrets stay in the original stack's namespace, where the pull request's files cannot access them.
+        """
         return self.namespace if self.preview_of is None else self.preview_of.stack
 
     @property
     def host_keys(self) -> list[str]:
-        """The keys that its SSH server may have; none before the first connection, and for HTTPS."""
+        """The accepted host keys of the SSH server. Empty for HTTPS, and until a key is configured or pinned."""
         address, pinned = parse_ssh_address(self.spec.repository_url), self.pinned_host_key
         if address is not None and self.spec.build_config.host_key:
             return parse_host_keys(self.spec.build_config.host_key)
@@ -364,6 +377,6 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def app(self) -> str:
-        """The bare name of the app that it deploys."""
+        """The name of the app that the pipeline deploys, without a namespace."""
         config = self.spec.deployment_config
         return (config.app if config is not None else None) or short(self.name)

@@ -1,4 +1,4 @@
-"""Directories that stay between the runs of a pipeline."""
+"""Pipeline cache settings: directories that persist between runs."""
 
 from __future__ import annotations
 
@@ -14,11 +14,13 @@ _TAKEN = ("/workspace", "/dev", "/proc", "/sys", "/run/secrets")
 
 
 class PipelineCache(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Downloads of package managers, which the next run finds if it has the same node. Nodes keep them apart.
+    """Directories that persist between pipeline runs, such as the downloads of package managers.
+
+    Each node has its own cache, so a run finds the files only if it runs on the same node.
 
     Attributes:
         paths: directories in the containers of all steps, such as ``/root/.npm``.
-        size: all of them are emptied after a run that leaves more in them.
+        size: the total size limit. If a run exceeds it, all the directories are emptied afterwards.
     """
 
     paths: Annotated[list[AbsolutePath], Meta(max_length=20)] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""The runs of pipelines, and what they report."""
+"""The stored state and results of CI/CD pipeline runs."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from consensus.model.image import Architectures, Digest
 from consensus.model.namespace import DEFAULT
 
 CLONE, IMAGE, DEPLOY = "clone", "image", "deploy"
-"""The steps that each run has, besides those with commands."""
+"""The built-in steps that every run has in addition to its command steps."""
 
 
 _COMMIT_ID = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
 
 
 def is_commit_id(text: str) -> bool:
-    """Whether `text` is a whole id of git, by SHA-1 or SHA-256."""
+    """Return whether `text` is a full git commit id, either SHA-1 or SHA-256."""
     return _COMMIT_ID.fullmatch(text) is not None
 
 
@@ -35,12 +35,12 @@ class PipelineRunStatus(enum.StrEnum):
 
 
 class Commit(Struct, frozen=True):
-    """A commit of the repository.
+    """A commit in the pipeline's repository.
 
     Attributes:
-        hash: "" until the repository has been read, if only the tag is known.
-        message: its first line.
-        tag: the tag for which it is built; "" for the commit of a branch.
+        hash: the commit id; "" if only the tag is known and the repository has not been read yet.
+        message: the first line of the commit message.
+        tag: the tag being built; "" for a commit on a branch.
     """
 
     hash: str = ""
@@ -50,7 +50,7 @@ class Commit(Struct, frozen=True):
 
 
 class CaseCounts(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The results in JUnit reports. `failures` names some of the failed cases, with their messages."""
+    """Test counts from JUnit reports. `failures` lists some of the failed test cases with their messages."""
 
     passed: int = 0
     failed: int = 0
@@ -59,14 +59,14 @@ class CaseCounts(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ReachedStep(Struct, frozen=True):
-    """A step of a run, and when it began."""
+    """A step that a run has started, with its start time."""
 
     name: str
     begun_at_s: float
 
 
 class Deployed(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a run has deployed. `deployment_id` is "" if it created the app."""
+    """The image that a run deployed. `deployment_id` is "" if the run created the app."""
 
     image: str
     digest: Digest = ""
@@ -74,17 +74,18 @@ class Deployed(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A run of a pipeline.
+    """One run of a pipeline.
 
     Attributes:
-        number: counts the runs of the pipeline, from 1.
-        reason: why it began, in one word: ``manual``, ``push``, ``schedule``, ``rerun``, ``rollback``.
-        attempt: counts the nodes that the run was given to; reports of earlier ones are refused.
-        steps: those that the present attempt has reached.
-        commit: fixed by the first attempt.
-        message: why it failed, or what it waits for.
-        position: in the history of its stack, if it has ended without submitting a deploy; a `HistoryPosition`.
-        deployed_by: the deploy that has made its commit run after it had failed or was cancelled; 0 if none has.
+        number: the run's sequence number within the pipeline, starting at 1.
+        reason: the trigger: ``manual``, ``push``, ``schedule``, ``rerun`` or ``rollback``.
+        attempt: how many times the run has been assigned to a node. Reports from earlier attempts are refused.
+        steps: the steps that the current attempt has started.
+        commit: the commit being built, fixed by the first attempt.
+        message: why the run failed, or what it is waiting for.
+        position: the run's `HistoryPosition` in its stack's history, if the run ended without submitting a deploy.
+        deployed_by: the later deploy that got the run's commit running after the run failed or was cancelled; 0 if
+            none.
     """
 
     id: str
@@ -107,25 +108,28 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def has_deployed(self) -> bool:
-        """Whether its commit was deployed successfully, by the run itself or by a later repair."""
+        """Whether the run's commit was deployed successfully, by the run itself or by a later repair."""
         return self.status is PipelineRunStatus.SUCCESS or bool(self.deployed_by)
 
     @property
     def step(self) -> str:
-        """The step that it has reached."""
+        """The name of the step that the run most recently started."""
         return self.steps[-1].name if self.steps else CLONE
 
     @property
     def is_handed_over(self) -> bool:
-        """Whether the deployment of its image has begun, which needs its node no more. A stack's deploy does."""
+        """Whether the image's deployment has started, so that the run no longer needs its node.
+
+        A run that deploys a stack needs its node until the end.
+        """
         return self.deployed is not None and bool(self.deployed.image)
 
 
 class PipelineNotice(Struct, frozen=True, kw_only=True):
-    """The beginning or the end of a run, until another server has heard of it.
+    """A pending notification to an external server that a run has started or ended.
 
     Attributes:
-        target: the field of the pipeline that names the server: ``webhook_url`` or ``status_config``.
+        target: the pipeline field that names the server: ``webhook_url`` or ``status_config``.
     """
 
     id: str
@@ -134,7 +138,7 @@ class PipelineNotice(Struct, frozen=True, kw_only=True):
 
 
 class BuiltImage(Struct, frozen=True, kw_only=True):
-    """An image of a run, as the cluster's registry holds it."""
+    """An image that a run built and stored in the cluster's registry."""
 
     name: str
     digest: Digest

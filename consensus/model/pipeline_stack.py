@@ -1,4 +1,7 @@
-"""A stack as the target of a pipeline, which then has the stack's name and lives in its namespace."""
+"""Settings and state of pipelines that deploy a whole stack from a git repository.
+
+Such a pipeline has the same name and namespace as its stack.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +24,20 @@ _Profile = Annotated[str, Meta(min_length=1, max_length=255)]
 
 
 class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Which files of the repository describe the stack, and the variables that they get.
+    """The files in the repository that define a stack, and the variables to substitute in them.
 
     Attributes:
-        path: the folder in the repository; by default its root. Pushes that change nothing in it are ignored, unless
-            `trigger_config` has paths or tags.
-        files: compose files, manifests or a chart's files of values, relative to `path`; by default the usual ones.
-        profiles: of a compose project.
-        format: `auto` detects it, and keeps it once a deploy has worked. `dockerfile` builds the folder with its own or
-            a generated Dockerfile.
-        variables: for the files. They win over those of `variables_secret`.
-        variables_secret: the name of a secret with variables in the form of a ``.env`` file.
-        secret_variables: variables with the values of secrets, each with the name of its secret.
-        previews: with them, each pull request gets a copy of the stack.
+        path: the stack's folder in the repository; by default the root. Pushes that change nothing in the folder are
+            ignored, unless `trigger_config` has paths or tags.
+        files: compose files, manifests or a chart's values files, relative to `path`; by default the standard file
+            names.
+        profiles: the Compose profiles to enable.
+        format: `auto` detects the format, and keeps it once a deploy has succeeded. `dockerfile` builds the folder with
+            its own or a generated Dockerfile.
+        variables: variables for the files. They override the variables in `variables_secret`.
+        variables_secret: the name of a secret that contains variables in ``.env`` format.
+        secret_variables: maps variable names to the secrets that provide their values.
+        previews: if set, each pull request gets a copy of the stack.
         poll_until_webhook: whether to poll every minute while the stack has no webhook and no `poll_interval`.
     """
 
@@ -48,7 +52,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     poll_until_webhook: bool = False
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         yield from inner_path_problems("path", self.path)
         if not self.path.isprintable():
             yield "path", f"expected a path without control characters, got {self.path!r}"
@@ -75,12 +79,12 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         yield from ((name, text) for name, text in own.problems() if name != "path")
 
     def locate(self, name: str) -> str:
-        """Return the path in the repository of the file `name`, which is relative to the folder."""
+        """Convert a path relative to the stack's folder into a path relative to the repository root."""
         return posixpath.normpath(posixpath.join(self.path, name))
 
     @property
     def patterns(self) -> list[str]:
-        """The patterns for the folder and for `files`; empty if the folder is the whole repository."""
+        """The trigger path patterns for the stack's folder and `files`. Empty if the folder is the repository root."""
         folder = self.locate(".")
         if folder == ".":
             return []
@@ -89,7 +93,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     @property
     def secrets(self) -> dict[str, str]:
-        """The names of the secrets that it uses, by the path of their field."""
+        """The names of all secrets that these settings use, keyed by field path."""
         used = {f"secret_variables.{name}": secret for name, secret in self.secret_variables.items()}
         if self.previews is not None and self.previews.variables_secret is not None:
             used["previews.variables_secret"] = self.previews.variables_secret
@@ -97,10 +101,10 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class IgnoredFile(Struct, frozen=True, kw_only=True):
-    """A file of the repository that pushes ignore, because the stack has another build method.
+    """A file in the repository that is ignored on push, because the stack uses a different build method.
 
     Attributes:
-        format: the method that would use the file.
+        format: the build method that would use the file.
     """
 
     name: str
@@ -114,16 +118,22 @@ class IgnoredFile(Struct, frozen=True, kw_only=True):
 
 
 def escape_path(path: str) -> str:
-    """Return the pattern that matches `path`, and what is in it. Patterns lose spaces at their ends."""
+    """Escape `path` as a pattern that matches the path and everything below it.
+
+    Spaces are escaped too, because patterns are stripped of leading and trailing spaces.
+    """
     return re.sub(r"[*?\[\\!#]", r"\\\g<0>", path).replace(" ", "[ ]")
 
 
 Fingerprints = dict[str, dict[str, str]]
-"""By object, such as ``app/web``: a short hash of each field that it sets."""
+"""Maps each object, such as ``app/web``, to a short hash of each field that it sets."""
 
 
 class DeployedCommit(Struct, frozen=True, kw_only=True):
-    """What the last successful run of a stack's pipeline has left. The stack drifts when it differs from `objects`."""
+    """The commit and object fingerprints from the last successful run of a stack's pipeline.
+
+    The stack has drifted if it differs from `objects`.
+    """
 
     commit: Commit
     is_rollback: bool = False

@@ -1,4 +1,4 @@
-"""The commands that a pipeline runs in containers."""
+"""Pipeline steps: the commands that a pipeline runs in containers."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ Command = Annotated[str, Meta(max_length=65_536)]
 
 
 class StepSecret(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A secret for the command of a step: a file, or with `env` a variable. Logs show it as ``***``.
+    """A secret provided to a step as a file or, with `env`, as a variable. Logs mask it as ``***``.
 
     Attributes:
-        name: of the secret, in the namespace of the pipeline. The newest version is used.
+        name: the secret's name in the pipeline's namespace. The newest version is used.
         env: the variable that gets the value.
         target: the path of the file; by default ``/run/secrets/NAME``.
     """
@@ -45,16 +45,16 @@ class StepSecret(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
 
 
 class PipelineStep(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A command in the directory of the repository, which all steps share.
+    """A pipeline step: a command that runs in the repository checkout, which all steps share.
 
     Attributes:
-        name: for the log and the list of steps.
-        image: by default `docker_image` of `build_config`.
-        command: for the shell of the image.
-        env: variables of this step, besides `build_args`.
-        secrets: files and variables with the values of secrets.
-        timeout: after it, the step fails.
-        reports_path: a JUnit report, or a directory with reports. Failed cases fail the step.
+        name: shown in the log and the list of steps.
+        image: the image to run in; by default `docker_image` of `build_config`.
+        command: the command, run by the image's shell.
+        env: environment variables for this step, in addition to `build_args`.
+        secrets: secrets to provide as files or variables.
+        timeout: the time after which the step fails.
+        reports_path: a JUnit report, or a directory with reports. Failed test cases fail the step.
     """
 
     name: Name
@@ -66,7 +66,7 @@ class PipelineStep(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     reports_path: Annotated[str, Meta(max_length=1024)] = ""
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         if self.name in (CLONE, IMAGE, DEPLOY):
             yield "name", f"expected another name: each run has a step {self.name!r} of its own"
         if self.image:
@@ -85,7 +85,7 @@ class PipelineStep(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 def step_problems(steps: Sequence[PipelineStep], image: str) -> Iterator[tuple[str, str]]:
-    """The errors in the `steps` of a pipeline with the default `image`."""
+    """Yield (field path, message) for each error in a pipeline's steps. `image` is the default image."""
     names: set[str] = set()
     for i, step in enumerate(steps):
         yield from ((f"steps[{i}].{name}", text) for name, text in step.problems())

@@ -1,4 +1,4 @@
-"""What begins the runs of a pipeline, besides users."""
+"""Pipeline triggers: the pushes, tags and schedules that start a run automatically."""
 
 from __future__ import annotations
 
@@ -14,12 +14,14 @@ Patterns = Annotated[list[Annotated[str, Meta(min_length=1, max_length=1024)]], 
 
 
 class PipelineTriggers(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What begins a run. The last pattern that matches decides; with ``!`` before it, it excludes.
+    """The events that start a pipeline run.
+
+    The last matching pattern wins. A pattern that starts with ``!`` excludes its matches.
 
     Attributes:
-        paths: patterns of files, such as ``src/**`` or ``!**/*.md``. Pushes that change no such file are ignored.
-        tags: patterns of tags, such as ``v*``. The pipeline then builds new tags, and ignores pushes to its branch.
-        schedule: five fields of cron, or @hourly, @daily, @weekly, @monthly, @yearly. By default, there is none.
+        paths: file patterns, such as ``src/**`` or ``!**/*.md``. Pushes that change no matching file are ignored.
+        tags: tag patterns, such as ``v*``. If set, the pipeline builds new tags and ignores pushes to its branch.
+        schedule: a five-field cron expression, or @hourly, @daily, @weekly, @monthly or @yearly; none by default.
         time_zone: the IANA name of the schedule's time zone.
     """
 
@@ -48,7 +50,7 @@ class PipelineTriggers(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return PathPatterns(self.tags).match(tag)
 
     def concern(self, paths: Collection[str]) -> bool:
-        """Whether a push that changes the files at `paths` begins a run. It may take long for thousands of files."""
+        """Return whether a push that changes `paths` starts a run. This can be slow for thousands of files."""
         if not self.paths:
             return True
         patterns = PathPatterns(self.paths)

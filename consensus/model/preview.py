@@ -1,4 +1,7 @@
-"""Previews: copies of a stack, each from the files of one pull request, in a namespace and a tenant of its own."""
+"""Preview environments: a temporary copy of a stack for each pull request.
+
+Each preview is deployed from the pull request's files into its own namespace and tenant.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,12 @@ from consensus.model.quantity import Duration, duration_problems, unreadable
 from consensus.model.tenant import Quotas
 
 PREVIEW_LABEL = "hivemind.preview-of"
-"""On the tenant of a preview, with the name of its stack."""
+"""The label on a preview's tenant. Its value is the name of the original stack."""
 REMEMBERED_S = 30 * 86400.0
-"""How long an ended preview is remembered, so that no repeated delivery revives it. Older events are ignored."""
+"""How long the record of an ended preview is kept, so that a redelivered webhook cannot revive the preview.
+
+Events older than this are ignored.
+"""
 MOST_NUMBER = 2**31 - 1
 DEFAULT_QUOTAS = Quotas(cpu_limit=2.0, memory_limit="4Gi", storage_limit="20Gi", max_containers=20)
 _LONGEST_LABEL = 63
@@ -26,20 +32,24 @@ _Texts = Annotated[list[Annotated[str, Meta(min_length=1, max_length=1024)]], Me
 
 
 class PreviewSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How the pull requests of a stack's repository get previews.
+    """The settings for a stack's pull request previews.
 
     Attributes:
-        domain: previews have names one level below it, such as ``shop-pr-7.preview.example.com``.
-        app: the app that gets this name; by default the first one with a domain, or else with a published port.
-        limit: how many previews may exist at a time. Further ones wait.
-        lifetime: how long a preview stays after its latest commit.
-        quotas: of each preview; by default 2 CPUs, 4 GiB of memory, 20 GiB of volumes and images, and 20 containers.
-        forks: whether requests from forks get previews. Whoever can open one then runs containers in the cluster.
-        isolated: whether a preview's containers reach only each other. This needs the network between containers.
-        files: in place of those of the stack.
-        profiles: in place of those of the stack.
-        variables: for the files. Previews get none of the stack's own.
-        variables_secret: the name of a secret with more variables, in the form of a ``.env`` file. Forks do not get it.
+        domain: the parent domain of the previews, which get names such as ``shop-pr-7.preview.example.com``.
+        app: the app that is served at the preview's name; by default the first app with a domain, or else with a
+            published port.
+        limit: how many previews may exist at a time. Additional previews wait.
+        lifetime: how long a preview is kept after its latest commit.
+        quotas: the quotas of each preview; by default 2 CPUs, 4 GiB of memory, 20 GiB of volumes and images, and 20
+            containers.
+        forks: whether pull requests from forks get previews. Anyone who can open a pull request can then run containers
+            in the cluster.
+        isolated: whether a preview's containers can reach only each other. This requires the overlay network.
+        files: overrides the stack's files.
+        profiles: overrides the stack's profiles.
+        variables: variables for the files. Previews do not inherit the stack's variables.
+        variables_secret: the name of a secret with additional variables in ``.env`` format. Previews of forks do not
+            get it.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=253 - _LONGEST_LABEL - 1)]
@@ -55,7 +65,7 @@ class PreviewSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     variables_secret: Name | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         if self.domain.startswith(WILDCARD):
             yield "domain", f"expected a domain without the wildcard, got {self.domain!r}"
         else:
@@ -66,13 +76,14 @@ class PreviewSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class PullRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A pull request, as an event of the git server shows it.
+    """A pull request, as described by a webhook event from the git server.
 
     Attributes:
-        branch: with the changes; `target` is the branch that they are for.
+        branch: the source branch. `target` is the branch to merge into.
         commit: the hash of the head of `branch`.
-        is_fork: whether it may come from somebody who cannot push to the repository.
-        changed_at_s: Unix time by the git server's clock, in whole seconds. Deliveries have no other order.
+        is_fork: whether the author may be someone without push access to the repository.
+        changed_at_s: Unix time by the git server's clock, in whole seconds. This is the only way to order webhook
+            deliveries.
     """
 
     number: int
@@ -86,17 +97,17 @@ class PullRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Preview(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The preview of a pull request, also before it starts and after it has ended.
+    """The state of a pull request's preview, which may be waiting, active or ended.
 
     Attributes:
-        id: its namespace, which is also the name of its stack, its pipeline and its tenant.
-        stack: the stack that it is a copy of, and that stack's namespace.
-        message: what it waits for, or why it has ended.
-        has_namespace: whether it has taken the namespace, which was unused, and has not given it back yet. Only then
-            are objects there deleted.
-        since_s: when it got its latest commit, or when it ended (Unix time).
-        retry_at_s: when to try again to empty the namespace, after a refusal (Unix time).
-        replaced: the earlier commits of the events with the request's `changed_at_s`.
+        id: the preview's namespace, which is also the name of its stack, pipeline and tenant.
+        stack: the name and namespace of the original stack.
+        message: what the preview is waiting for, or why it ended.
+        has_namespace: whether the preview has claimed the previously unused namespace and not yet released it. Objects
+            in the namespace are deleted only if this is true.
+        since_s: when the preview got its latest commit, or when it ended (Unix time).
+        retry_at_s: when to retry emptying the namespace after a refusal (Unix time).
+        replaced: the superseded commits from events that have the same `changed_at_s` as the current request.
     """
 
     id: str
@@ -111,7 +122,7 @@ class Preview(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PreviewLink(Struct, frozen=True, kw_only=True):
-    """What the pipeline of a preview knows of it: the original stack, the request's number, and its own address."""
+    """Links a preview's pipeline to the original stack, the pull request number and the preview's URL."""
 
     stack: str
     number: int
@@ -119,13 +130,13 @@ class PreviewLink(Struct, frozen=True, kw_only=True):
 
 
 def name_preview(stack: str, number: int) -> str:
-    """Return the id of a preview, such as ``shop-pr-7``. It is a valid name and a valid label of a domain."""
+    """Return the id of a preview, such as ``shop-pr-7``. The id is both a valid name and a valid DNS label."""
     suffix = f"-pr-{number}"
     return make_label(stack, _LONGEST_LABEL - len(suffix)) + suffix
 
 
 def make_label(text: str, longest: int = _LONGEST_LABEL) -> str:
-    """Return `text` as a label of a domain. If it has to change, a hash tells it from those of similar texts."""
+    """Convert `text` to a DNS label. If it has to be changed, a hash is appended to avoid collisions."""
     label = re.sub("[^a-z0-9]+", "-", text).strip("-")
     if label == text and len(label) <= longest:
         return label

@@ -1,4 +1,7 @@
-"""Priority classes decide which tasks are placed first and which are preempted. The default class is DEFAULT."""
+"""Priority classes, which determine the tasks that are scheduled first and those that may be preempted.
+
+Tasks without a class use `DEFAULT`.
+"""
 
 from __future__ import annotations
 

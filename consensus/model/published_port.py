@@ -1,4 +1,4 @@
-"""Ports that every node opens for clients from outside."""
+"""Published ports, which every node opens for clients outside the cluster."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from msgspec import Struct
 from consensus.model.urls import parse_address
 
 PublishMode = Literal["ingress", "host"]
-"""Whether a node leads clients to the replicas of all nodes, or only to its own. The names are those of Docker."""
+"""Whether a node forwards connections to replicas on any node, or only to its own. The names are Docker's."""
 ALL_IPV4 = "0.0.0.0"
-"""As the address of a published port: all IPv4 addresses of a node, and none of IPv6."""
+"""The bind address that means all of a node's IPv4 addresses, but no IPv6 address."""
 
 
 class PublishedPort(Struct, frozen=True, order=True):
-    """A port opened on every node; `protocol` is tcp or udp.
+    """A port that is opened on every node. `protocol` is tcp or udp.
 
-    `address` is the only address at which it is opened, by the nodes that have it; "" for all addresses.
+    If `address` is set, the port is bound only to that address, and only on nodes that have it. "" means all addresses.
     """
 
     host_port: int
@@ -35,7 +35,7 @@ class PublishedPort(Struct, frozen=True, order=True):
 
 
 def number_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
-    """The first and last number of each run of consecutive `numbers`, in ascending order."""
+    """Group `numbers` into consecutive ranges, and return the (first, last) pairs in ascending order."""
     known = set(numbers)
     firsts = sorted(number for number in known if number - 1 not in known)
     return list(zip(firsts, sorted(number for number in known if number + 1 not in known), strict=True))
@@ -43,10 +43,10 @@ def number_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
 
 @lru_cache(maxsize=64)
 def check_host_address(text: str) -> None:
-    """Raises ValueError unless `text` is "" or an address that `canonical` gives one spelling.
+    """Raise ValueError unless `text` is "" or an IP address that `canonical` can normalize unambiguously.
 
-    ``::1%0`` and ``::ffff:127.0.0.1`` would pass the check for conflicts, and then compete with the port's owner for
-    the socket at ``::1`` or ``127.0.0.1``.
+    Aliases such as ``::1%0`` and ``::ffff:127.0.0.1`` would pass the port conflict check, and then compete with the
+    port's owner for the socket at ``::1`` or ``127.0.0.1``.
     """
     if text and isinstance(address := parse_address(text), ipaddress.IPv6Address) and address.ipv4_mapped:
         raise ValueError(f"expected {address.ipv4_mapped}, got {text!r}")
@@ -54,7 +54,7 @@ def check_host_address(text: str) -> None:
 
 @lru_cache(maxsize=64)
 def canonical(host_address: str | None) -> str:
-    """The one spelling of an address; "" for all addresses: none, ``0.0.0.0`` or ``::``.
+    """Return the canonical form of an IP address, or "" for all addresses (None, ``0.0.0.0`` or ``::``).
 
     Raises:
         ValueError: `host_address` is not an IP address.

@@ -1,4 +1,4 @@
-"""Converts memory sizes and durations, as users write them, to bytes and seconds.
+"""Parses user-supplied memory sizes and durations into bytes and seconds.
 
 The cluster stores and returns these values as they were given.
 
@@ -29,7 +29,7 @@ _DURATION_FACTOR_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.
 
 
 def memory_bytes(value: Memory) -> int:
-    """The number of bytes that `value` means.
+    """Parse a memory size and return the number of bytes.
 
     Raises:
         ValueError: `value` is not a size, is negative, or exceeds MOST_BYTES.
@@ -44,12 +44,12 @@ def memory_bytes(value: Memory) -> int:
 
 
 def is_count(text: str) -> bool:
-    """Whether `text` is a whole number without a sign that fits into 64 bits. `int` refuses very long ones."""
+    """Return whether `text` is an unsigned integer that fits in 64 bits. `int` rejects very long numbers."""
     return text.isdecimal() and len(text) <= _MOST_DIGITS
 
 
 def size_text(size_bytes: int) -> str:
-    """Bytes in the largest unit that leaves a short number: ``4 GiB``."""
+    """Format a size in the largest unit that fits, such as ``4 GiB``."""
     for unit, factor in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
         if size_bytes >= factor:
             return f"{size_bytes / factor:.4g} {unit}"
@@ -57,7 +57,7 @@ def size_text(size_bytes: int) -> str:
 
 
 def duration_text(seconds: float) -> str:
-    """Return a duration in the largest unit of which it has at least two, rounded: ``31 minutes``."""
+    """Format a duration in the largest unit that gives at least 2, rounded, such as ``31 minutes``."""
     for unit, factor_s in (("days", 86400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * factor_s:
             return f"{round(seconds / factor_s)} {unit}"
@@ -66,7 +66,7 @@ def duration_text(seconds: float) -> str:
 
 
 def duration_s(value: Duration) -> float:
-    """The number of seconds that `value` means.
+    """Parse a duration and return the number of seconds.
 
     Raises:
         ValueError: `value` is not a duration, is negative, or exceeds LONGEST_S.
@@ -96,9 +96,9 @@ def _shortened(value: object) -> str:
 def duration_problems(
     value: object, names: Iterable[str], *, positive: Container[str] = ()
 ) -> Iterator[tuple[str, str]]:
-    """Errors in the durations that `value` has in the attributes `names`, as pairs of name and message.
+    """Yield (name, message) for each invalid duration among the attributes `names` of `value`.
 
-    None is valid. Those in `positive` must not be 0.
+    None is valid. Attributes listed in `positive` must not be 0.
     """
     for name in names:
         given = getattr(value, name)
@@ -114,7 +114,7 @@ def duration_problems(
 
 
 def unreadable(path: str, parse: Callable[[Any], object], value: object) -> Iterator[tuple[str, str]]:
-    """The problem at `path`, if `parse` rejects `value`."""
+    """Yield (`path`, message) if `parse` raises ValueError for `value`."""
     try:
         parse(value)
     except ValueError as error:

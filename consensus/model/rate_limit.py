@@ -1,4 +1,4 @@
-"""The limit of a route for the request rate of each client."""
+"""Per-client rate limits for HTTP routes."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from consensus.model.quantity import Duration, duration_problems, duration_s
 
 _MOST_REQUESTS = 1_000_000
 _LONGEST_REFILL_S = 20 * 86400
-"""HAProxy keeps the entries of a table for less than 25 days."""
+"""HAProxy keeps stick table entries for less than 25 days."""
 _Requests = Annotated[int, Meta(ge=1, le=_MOST_REQUESTS)]
 
 
 class RateLimit(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A token bucket for each client address on each node. Requests beyond it get the status 429.
+    """A token bucket for each client address on each node. Requests over the limit get status 429.
 
     Attributes:
         requests: how many requests a client may send in each `period`, on average.
@@ -30,7 +30,7 @@ class RateLimit(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def interval_s(self) -> float:
-        """The time in which a client earns one request."""
+        """The time in which one token is added to a client's bucket."""
         return duration_s(self.period) / self.requests
 
     @property
@@ -38,7 +38,7 @@ class RateLimit(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return self.requests if self.burst is None else self.burst
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         found = list(duration_problems(self, ("period",), positive=("period",)))
         for name, count in (("requests", self.requests), ("burst", self.capacity)):
             if not 1 <= count <= _MOST_REQUESTS:

@@ -1,4 +1,7 @@
-"""Reboots of machines, one at a time. The cluster has at most one run: the present or the last."""
+"""The state of rolling reboots, which restart the cluster's machines one at a time.
+
+The cluster stores at most one run: the current or the most recent one.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +14,17 @@ Stage = Literal["checking", "draining", "rebooting", "recovering"]
 
 
 class RebootStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How far the reboot of one node is. `since_s` is the Unix time at which its stage began.
+    """The progress of one node's reboot. `since_s` is the Unix time at which the current stage began.
 
     Attributes:
-        was_in_maintenance: together with `was_draining`, the availability that the node gets back.
-        replicas: by app with a replica on the node, how many served before the drain.
-        copies: by volume with data on the node, how many complete copies it had beside the writer before the drain.
-        addresses: the floating addresses that the node could hold before the drain.
-        boot: the boot of the machine that is to end. The machine obeys no order for another boot.
-        remaining: the `started_at_s` of each task that stayed on the node. Until it changes, the task's status is from
-            before the reboot. `restart_count` would not tell, since a reboot leaves it as it is.
+        was_in_maintenance: together with `was_draining`, the availability to restore after the reboot.
+        replicas: for each app with a replica on the node, how many replicas were serving before the drain.
+        copies: for each volume with data on the node, how many complete copies it had before the drain, not counting
+            the writer's.
+        addresses: the floating addresses that the node was eligible to hold before the drain.
+        boot: the id of the machine's boot that should end. The machine ignores reboot requests for any other boot.
+        remaining: the `started_at_s` of each task that stayed on the node. Until that time changes, the task's status
+            is from before the reboot. `restart_count` cannot be used for this, because a reboot does not change it.
     """
 
     node_id: str
@@ -36,15 +40,15 @@ class RebootStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RebootRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One order to reboot nodes. Times are in Unix seconds.
+    """One rolling reboot of a list of nodes. Times are in Unix seconds.
 
     Attributes:
-        node_ids: in the order of their reboots.
-        accept_gap: whether a reboot may stop apps, addresses or the quorum.
-        timeout_s: the longest time of each stage.
-        step: the present step; after the end, the last one.
-        message: what the stage waits for; after the end, why the run has failed or was cancelled.
-        cancelling: whether the run ends as soon as the machine that reboots is back.
+        node_ids: the nodes, in reboot order.
+        accept_gap: whether a reboot may cause downtime for apps or floating addresses, or a loss of quorum.
+        timeout_s: the time limit for each stage.
+        step: the current step, or the last step once the run has ended.
+        message: what the stage is waiting for, or why the run failed or was cancelled.
+        cancelling: whether the run will end as soon as the machine that is currently rebooting is back.
     """
 
     id: str
@@ -60,5 +64,5 @@ class RebootRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def rebooted(self) -> tuple[str, ...]:
-        """The nodes that were seen to be back with a new boot."""
+        """The nodes that are confirmed to have come back with a new boot id."""
         return self.node_ids[: self.node_ids.index(self.step.node_id) + (self.step.stage == "recovering")]

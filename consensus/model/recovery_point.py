@@ -1,4 +1,4 @@
-"""The recovery points in a backup repository, how one is selected, and which ones are retained."""
+"""Recovery points (stack backups): their manifests, selection by id or time, and retention."""
 
 from __future__ import annotations
 
@@ -17,9 +17,12 @@ from consensus.model.namespace import Name, Reference
 
 POINT_ID = r"[0-9]{8}T[0-9]{6}Z-[0-9a-f]{6}"
 OBJECT_NAME = r"[A-Za-z0-9][A-Za-z0-9._:+-]{0,199}"
-"""One part of a path in a repository."""
+"""The regex for one path component in a backup repository."""
 SNAPSHOT_PREFIX = "restic/"
-"""Begins the name of data that is a restic snapshot. Version 0.6.0 rejects such a manifest, and so prunes nothing."""
+"""The name prefix of data that is stored as a restic snapshot.
+
+Version 0.6.0 rejects a manifest with such a name, and therefore prunes nothing.
+"""
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _SHOWN_POINTS = 5
 _ObjectName = Annotated[str, Meta(pattern=f"^{OBJECT_NAME}$")]
@@ -27,18 +30,22 @@ _Count = Annotated[int, Meta(ge=0)]
 _Periods = Annotated[int, Meta(ge=0, le=10_000)]
 
 Consistency = Literal["snapshot", "frozen", "dump", "stopped", "live"]
-"""How a volume was read: from a snapshot, with a final pass while its writers were frozen, by its database's dump
-command, while nothing used it, or while it was being written, which guarantees nothing."""
+"""How a volume was read for a backup.
+
+The values mean: from a snapshot; with a final pass while its writers were frozen; with its database's dump command;
+while it was not in use; or while it was being written, which guarantees no consistency.
+"""
 
 
 class NoSuchPoint(ValueError):
-    """No recovery point matches, or several do. The message is for the user."""
+    """A selector matches no recovery point, or more than one. The message is meant for the user."""
 
 
 class RepositoryAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node needs to open a repository. Only members can decrypt the key, and the passphrase is not stored.
+    """The location and key that a node needs to open a backup repository.
 
-    `append_only`: whether the credentials could not delete when they were set, so that the cluster never tries to.
+    Only cluster members can decrypt the key, and the passphrase is not stored. `append_only` records that the
+    credentials had no delete permission when they were configured, so the cluster never tries to delete.
     """
 
     target: Target
@@ -47,7 +54,9 @@ class RepositoryAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PointRetention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Which recovery points of a stack are kept. Periods are in UTC, and those without a point do not count.
+    """The retention policy for a stack's recovery points.
+
+    Days, weeks and months are in UTC. Periods without a recovery point are not counted.
 
     Attributes:
         last: the number of most recent points to keep.
@@ -63,7 +72,7 @@ class PointRetention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class BlockSource(Struct, frozen=True, kw_only=True):
-    """An object with `size_bytes` of file blocks, of which a backup refers to `used_bytes`."""
+    """A repository object that holds `size_bytes` of file blocks, of which a backup references `used_bytes`."""
 
     name: _ObjectName
     stored_bytes: _Count
@@ -72,14 +81,17 @@ class BlockSource(Struct, frozen=True, kw_only=True):
 
 
 class StoredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Data in a repository: a restic snapshot, one object, or an index of files with the sources of their blocks.
+    """A reference to data in a backup repository.
+
+    The data is a restic snapshot, a single object, or a file index together with the objects that hold its blocks.
 
     Attributes:
-        name, stored_bytes: the object and its size, or the snapshot and the size of its blobs.
-        size_bytes, files: what a restore writes. A dump counts with its compressed size.
+        name, stored_bytes: the object's name and size, or the snapshot's name and the size of its blobs.
+        size_bytes, files: the size and number of files that a restore writes. A dump counts with its compressed size.
         added_bytes: how much was uploaded.
-        tree: the root of a snapshot.
-        settled_s: the next backup trusts the times of a snapshot's file only if its ctime is earlier.
+        tree: the id of a snapshot's root tree.
+        settled_s: the next backup trusts a file's timestamps in this snapshot only if the file's ctime is earlier than
+            this.
     """
 
     name: Annotated[str, Meta(pattern=f"^({OBJECT_NAME}|{SNAPSHOT_PREFIX}[0-9a-f]{{64}})$")]
@@ -94,22 +106,23 @@ class StoredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def objects(self) -> dict[str, int]:
-        """The stored size of each object that a restore reads, apart from those of a snapshot."""
+        """The stored size of each object that a restore reads. Empty for a restic snapshot."""
         if self.tree:
             return {}
         return {self.name: self.stored_bytes} | {each.name: each.stored_bytes for each in self.sources}
 
 
 class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One volume in a recovery point. A volume with separate data on each node has an entry for each.
+    """One volume in a recovery point. A volume with separate data on each node has one entry per node.
 
     Attributes:
-        dump, app: the preset and the app that made the dump; "" if `data` has the volume's files.
-        node, line: where the data was read, and its `LiveCopy.line`.
+        dump, app: the database preset and the app that made the dump; "" if `data` holds the volume's files.
+        node, line: the node on which the data was read, and the data's `LiveCopy.line`.
         architecture: that node's CPU architecture; "" if it was not recorded.
-        sync_base: for a project folder, the record by which the next deploy tells its edits from those of containers.
-        host_path: if this is no volume, but a host path. `name` is then derived from it.
-        is_file: whether that path is a file, which is stored as the only one of a directory.
+        sync_base: for a project folder, the baseline that the next deploy uses to distinguish its own edits from edits
+            made by containers.
+        host_path: set if the entry is a host path rather than a volume. `name` is then derived from the path.
+        is_file: whether the host path is a file. It is then stored as a directory that contains only that file.
         excludes: the patterns of the files that were left out.
     """
 
@@ -133,14 +146,18 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class SavedImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An image in a recovery point. Version 0.6.0 rejects a manifest that has one, and so prunes nothing.
+    """A container image that is stored in a recovery point.
+
+    Version 0.6.0 rejects a manifest that contains one, and therefore prunes nothing.
 
     Attributes:
-        name: as the stack's specs have it, with the digest if they pin one.
-        blobs: their digests. For an image from an engine: its configuration, and then its uncompressed layers.
-        sizes: those of `blobs` for an image from an engine; empty for one of the cluster's own registry.
-        image_id: its ID on that engine.
-        is_private: whether its registry required credentials.
+        name: the name used in the stack's specs, with the digest if they pin one.
+        blobs: the blob digests. For an image saved from a container engine: the image config, then the uncompressed
+            layers.
+        sizes: the sizes of `blobs` for an image saved from an engine; empty for an image from the cluster's own
+            registry.
+        image_id: the image's ID on that engine.
+        is_private: whether the image's registry required credentials.
     """
 
     name: str
@@ -159,18 +176,21 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The manifest of one backup of a stack.
 
     Attributes:
-        incarnation, cluster: the id and the name of the cluster that wrote it.
-        name: the stack, which is a namespace.
+        incarnation, cluster: the id and name of the cluster that wrote the backup.
+        name: the stack's name, which is also its namespace.
         tenant: the owner of the namespace at that time, or "".
-        at_s: the Unix time of its data.
+        at_s: the Unix time of the data.
         number: the number of the backup run.
-        images: the stored images that it needs. Below feature level 7, only the digests of their blobs.
-        uncovered: the data and images that the stack needs and the point lacks, with the reasons.
-        covers_images: whether `images` and `uncovered` also account for registry images, as from feature level 7.
-        complete: False if a volume is missing or unreliable. Such a point is restored only by its id.
-        sequence: orders the points of a stack in one incarnation, even if a clock was wrong. The repository sets it.
-        contents: the object with the specs and secrets. The repository sets it.
-        project: the snapshot with the compose project, from feature level 8. Only a restore with restic needs it.
+        images: the stored images that a restore needs. Below feature level 7, only the digests of their blobs.
+        uncovered: the data and images that the stack needs but the backup lacks, with the reasons.
+        covers_images: whether `images` and `uncovered` also account for registry images, which they do from feature
+            level 7 on.
+        complete: False if a volume is missing or unreliable. Such a point is restored only if selected by id.
+        sequence: orders the points that one cluster wrote for a stack, even if a clock was wrong. Set by the
+            repository.
+        contents: the object that holds the specs and secrets. Set by the repository.
+        project: the snapshot of the compose project, from feature level 8 on. It is needed only to restore with restic
+            itself.
     """
 
     id: Annotated[str, Meta(pattern=f"^{POINT_ID}$")]
@@ -199,7 +219,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def objects(self) -> dict[str, int]:
-        """The stored size of each object that it needs in its stack's data folder."""
+        """The stored size of each object that this point needs in its stack's data folder."""
         parts = [self.contents, *(part for each in self.volumes for part in (each.data, each.sync_base))]
         return {name: size for part in parts if part is not None for name, size in part.objects.items()}
 
@@ -214,7 +234,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def snapshots(self) -> dict[str, StoredData]:
-        """The volumes, dumps and compose project in its stack's restic repository, by the id of their snapshot."""
+        """The restic snapshots of this point's volumes, dumps and compose project, by snapshot id."""
         parts = [*(each.data for each in self.volumes), self.project]
         return {each.name.removeprefix(SNAPSHOT_PREFIX): each for each in parts if each is not None and each.tree}
 
@@ -224,13 +244,16 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def make_point_id(at_s: float, seed: str) -> str:
-    """`at_s` is the start of the backup run, and `seed` distinguishes it from other runs."""
+    """Return the id of a recovery point: a timestamp followed by a short hash.
+
+    `at_s` is the start of the backup run, and `seed` distinguishes the run from others.
+    """
     stamp = f"{datetime.fromtimestamp(math.floor(at_s), UTC):%Y%m%dT%H%M%SZ}"
     return f"{stamp}-{hashlib.sha256(seed.encode()).hexdigest()[:6]}"
 
 
 def parse_id_time(point_id: str) -> float:
-    """Return the Unix second in a point's id; infinity if it has none."""
+    """Return the Unix time encoded in a recovery point's id, or infinity if the id has none."""
     try:
         return datetime.fromisoformat(point_id.partition("-")[0]).timestamp()
     except ValueError:
@@ -238,7 +261,10 @@ def parse_id_time(point_id: str) -> float:
 
 
 def sort_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
-    """Return the newest first. No point counts as newer than its successor, whatever its clock said."""
+    """Sort recovery points newest first.
+
+    A point never ranks as newer than its successor in sequence, even if its clock was wrong.
+    """
     limits_s: dict[tuple[str, str], float] = {}
     ranked = []
     for point in sorted(points, key=lambda each: (each.sequence, each.id), reverse=True):
@@ -249,7 +275,10 @@ def sort_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
 
 
 def parse_point_time(wanted: str) -> datetime | None:
-    """Return the time in a selector, or None if it is an id. A date stands for its end. Raises NoSuchPoint."""
+    """Parse a recovery point selector as a time, or return None if the selector is an id.
+
+    A date without a time means the end of that day. Raises NoSuchPoint if the time is invalid.
+    """
     if not _DATE.match(wanted):
         return None
     try:
@@ -260,7 +289,10 @@ def parse_point_time(wanted: str) -> datetime | None:
 
 
 def find_time_limit(wanted: str | None) -> float | None:
-    """Return the latest Unix time that a selector accepts, or None if it is an id. The default zone is UTC."""
+    """Return the latest Unix time that a selector accepts, or None if the selector is an id.
+
+    The default time zone is UTC.
+    """
     if wanted is None or wanted == "latest":
         return math.inf
     time = parse_point_time(wanted)
@@ -272,7 +304,10 @@ def matches_id(point_id: str, wanted: str) -> bool:
 
 
 def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> RecoveryPoint:
-    """Return the point with an id, or the newest complete one at or before a time. Raises NoSuchPoint."""
+    """Return the recovery point that the selector names. Raises NoSuchPoint.
+
+    The selector is an id, or a time that selects the newest complete point at or before it.
+    """
     if (limit_s := find_time_limit(wanted)) is None:
         found = [each for each in newest_first if matches_id(each.id, wanted or "")]
         if len(found) > 1:
@@ -282,7 +317,7 @@ def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> R
         return found[0]
     if not newest_first:
         raise NoSuchPoint("there are no recovery points")
-    # Lists show whole seconds, and a time that is copied from one must select its point.
+    # Listings show whole seconds, and a time copied from a listing must select that point.
     if not (found := [each for each in newest_first if math.floor(each.at_s) <= limit_s]):
         oldest = format_utc(math.floor(min(each.at_s for each in newest_first)))
         raise NoSuchPoint(f"there is no recovery point at or before {wanted}; the oldest is from {oldest}")
@@ -296,9 +331,9 @@ def _list_ids(points: Sequence[RecoveryPoint]) -> str:
 
 
 def select_retained(times_s: Sequence[float], keep: PointRetention) -> set[int]:
-    """Return the positions to keep in a list of Unix times, newest first.
+    """Return the indexes of the entries to keep in a newest-first list of Unix times.
 
-    The current time plays no part, so neither a wrong clock nor a long pause expires everything.
+    The current time is not used, so neither a wrong clock nor a long pause can expire everything.
     """
     kept = set(range(len(times_s))[: max(1, keep.last)])
     for count, period in ((keep.daily, "%Y-%j"), (keep.weekly, "%G-%V"), (keep.monthly, "%Y-%m")):

@@ -1,4 +1,4 @@
-"""The resources that a container reserves, and its limits."""
+"""A container's CPU and memory requests and limits."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     memory_limit: Memory | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Checks beyond the types: pairs of field and what was expected there."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         given = {name: getattr(self, name) for name in ("memory", "memory_limit") if getattr(self, name) is not None}
         unread = [problem for name, value in given.items() for problem in unreadable(name, memory_bytes, value)]
         yield from unread
@@ -40,7 +40,10 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
             yield "cpu_limit", f"expected at least resources.cpu ({self.cpu}), got {self.cpu_limit}"
 
     def at_least(self, others: Iterable[Resources]) -> Resources:
-        """The greater of each resource. Without a limit of one, there is no limit."""
+        """Return the maximum of each request and limit across `self` and `others`.
+
+        If any of them has no limit for a resource, the result has none.
+        """
         every = [self, *others]
         return Resources(
             cpu=max(each.cpu for each in every),
@@ -59,9 +62,9 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
 
 def together(containers: Sequence[Resources]) -> Resources:
-    """The sum of each resource. Without a limit of one, there is no limit.
+    """Return the sum of each request and limit. If any container has no limit, the result has none.
 
-    Sums of memory end at the largest size, which no node has: earlier versions have stored specs that exceed it.
+    Memory sums are capped at the maximum size, which no node has, because earlier versions stored specs that exceed it.
     """
     return Resources(
         cpu=sum(each.cpu for each in containers),

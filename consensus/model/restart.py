@@ -15,8 +15,8 @@ class RestartPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         policy: `on-failure` does not restart after exit code 0. With `no`, unhealthy replicas keep running, too.
-        max_attempts: the restarts after which the replica has failed permanently; unlimited by default.
-        window: the period in which `max_attempts` counts; by default the replica's whole life.
+        max_attempts: the number of restarts after which the replica counts as permanently failed; unlimited by default.
+        window: the period over which `max_attempts` is counted; by default the replica's whole life.
         backoff: the delay before the first restart. It doubles each time, and resets after a 10 s run, as in Docker.
         max_backoff: the longest delay.
     """
@@ -40,7 +40,7 @@ class RestartPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return duration_s(self.max_backoff)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         invalid = list(duration_problems(self, ("window", "backoff", "max_backoff"), positive=("window", "backoff")))
         yield from invalid
         if not invalid and self.max_backoff_s < self.backoff_s:

@@ -1,7 +1,8 @@
-"""The restores of stacks. Each step is replicated, so any leader can finish a restore.
+"""The state of stack restores. Every step is replicated, so any leader can finish a restore.
 
-Nodes fetch the data into new copies while the stack keeps serving. Then the stack stops, and one log entry, the swap,
-replaces all volumes, specs and secrets. Until the swap nothing has changed; after it, what was replaced is kept.
+Nodes first fetch the data into new volume copies while the stack keeps serving. Then the stack stops, and a single log
+entry, the swap, replaces all volumes, specs and secrets. Nothing changes before the swap. After the swap, the replaced
+data is kept so that the restore can be undone.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ VolumeSource = Literal["archive", "dump", "snapshot", "kept", "empty"]
 
 
 class RestoreStatus(enum.StrEnum):
-    """The stage of a restore, or its result.
+    """The current stage or final result of a restore.
 
-    `fetching`: data is copied while the stack keeps serving. `stopping`: its containers stop. `loading`: host paths are
-    replaced, then only databases run, and load their dumps. `starting`: all services start, and domains show the
-    maintenance page.
+    `fetching`: data is copied while the stack keeps serving. `stopping`: the stack's containers stop. `loading`: host
+    paths are replaced, and then only the databases run, to load their dumps. `starting`: all services start, while the
+    domains show the maintenance page.
     """
 
     FETCHING = "fetching"
@@ -43,15 +44,15 @@ class RestoreStatus(enum.StrEnum):
 
 
 class RestoreSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Where the data comes from.
+    """The source of a restore's data.
 
     Attributes:
-        stack: the name that the stack had there.
-        point: with `incarnation`, the recovery point; "" for local data.
+        stack: the stack's name in the source.
+        point: together with `incarnation`, identifies the recovery point; "" for local data.
         at_s: the time of the data.
-        access: the repository, until the restore ends; None for that of the backup policy.
-        undoes: the number of the restore that this one undoes.
-        salvages: whether damaged files are restored as far as possible, instead of failing the restore.
+        access: the backup repository, stored until the restore ends; None to use the backup policy's repository.
+        undoes: the number of the restore that this restore undoes.
+        salvages: whether damaged files are restored as far as possible instead of failing the restore.
     """
 
     stack: str
@@ -64,18 +65,21 @@ class RestoreSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The new data of the volume with the bare name `name`.
+    """The progress of restoring one volume. `name` is the volume's name without its namespace.
 
     Attributes:
-        source: the recovery point's archive or dump, the local volume `origin`, the kept copy `origin`, or no data.
+        source: where the data comes from: the recovery point's archive or dump, the local volume `origin`, the kept
+            copy `origin`, or nowhere for an empty volume.
         app: the database that loads the dump, or whose WAL is replayed.
         replays_wal: whether a database also gets the commits that were archived after the recovery point.
-        node_id: where the data goes; "" until the leader has chosen.
-        engine_name: the new copy. An attempt that cannot resume has its own, so an outdated node overwrites nothing.
-        until_s: up to when the WAL was replayed; 0 if none was.
-        kept_copy: the id of the copy that the swap has replaced; "" if the volume had no data.
-        keeps: lists of patterns. The live files that one of them excludes are added to the new copy.
-        has_kept: whether that has happened, once the stack had stopped.
+        node_id: the destination node; "" until the leader has chosen one.
+        engine_name: the container engine's name for the new copy. An attempt that cannot resume gets a new name, so
+            that a stale node cannot overwrite anything.
+        until_s: the time up to which the WAL was replayed; 0 if none was.
+        kept_copy: the id of the copy that the swap replaced; "" if the volume had no data.
+        keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the new
+            copy.
+        has_kept: whether those files have been carried over, which happens after the stack has stopped.
     """
 
     name: str
@@ -106,12 +110,14 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The new contents of a host path. Its node applies them after the swap, before the stack starts.
+    """The progress of restoring one host path.
+
+    The path's node applies the new contents after the swap, before the stack starts.
 
     Attributes:
-        token: names the folders with the download and with the previous contents.
-        origin: for an undo, the `token` of the restore whose previous contents return.
-        keeps: as for a volume.
+        token: the unique part of the names of the folders that hold the download and the previous contents.
+        origin: for an undo, the `token` of the restore whose previous contents are put back.
+        keeps: as in `VolumeRestore`.
     """
 
     path: str
@@ -126,30 +132,30 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A restore into the namespace `stack`. Only the newest one of a stack can be open.
+    """A restore into the namespace `stack`. Only a stack's newest restore can be in progress.
 
     Attributes:
-        version: counts the changes of this row, except the progress of nodes.
-            A decision that was made for an older version is refused.
-        author: None if the cluster itself has begun it.
-        contents: the wanted objects, until the swap; None if only data is restored.
-        previous: the objects that the swap has replaced, while it can be undone.
-        lacks_data: whether the stack has no data to run on. It then stays stopped, even if the restore fails.
-        spared: the apps and jobs of the namespace that the restore does not touch, and that keep running.
+        version: incremented on every change to this row, except for progress reports from nodes. A decision based on an
+            older version is refused.
+        author: None if the cluster started the restore itself.
+        contents: the objects to restore, stored until the swap; None if only data is restored.
+        previous: the objects that the swap replaced, stored while the restore can be undone.
+        lacks_data: whether the stack has no data to run on. If so, it stays stopped even if the restore fails.
+        spared: the apps and jobs in the namespace that the restore does not touch. They keep running.
         loaders: the apps that run while dumps are loaded.
-        created: the apps and jobs that the swap has created. They are the `removes` of its undo.
-        is_automatic: whether it is the undo of a restore whose dump did not load.
-        has_stopped: whether it has stopped the stack; from level 7.
-        is_swapping: true only within the log entry of the swap.
-        opens_early: whether the domains are open before the restore has ended.
-        obstacle: why the restored services could not start, so that the stack keeps serving for now.
-        step_at_s: when the present stage, or the wait for an obstacle, began.
-        swapped_at_s: None as long as nothing has changed.
+        created: the apps and jobs that the swap created. They become the `removes` of an undo.
+        is_automatic: whether this is the automatic undo of a restore whose dump failed to load.
+        has_stopped: whether the restore has stopped the stack; set from feature level 7 on.
+        is_swapping: true only while the swap's log entry is being applied.
+        opens_early: whether the domains serve traffic again before the restore has ended.
+        obstacle: why the restored services would be unable to start. The stack keeps serving while this is set.
+        step_at_s: when the current stage, or the wait for `obstacle` to clear, began.
+        swapped_at_s: the time of the swap; None while nothing has been changed.
         failures: the services that did not start on the restored data.
-        position: in the stack's history.
-        completed: the one-shots that do not run when the services start; see `StackContents`.
-        paths: the host paths that a person has named.
-        has_only_paths: whether it replaces nothing else, so that neither does its undo.
+        position: the restore's position in the stack's history.
+        completed: the one-shot services that are not run again when the services start; see `StackContents`.
+        paths: the host paths that the user explicitly asked to restore.
+        has_only_paths: whether the restore replaces only host paths. The same then applies to its undo.
     """
 
     stack: str
@@ -202,7 +208,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_holding(self) -> bool:
-        """Whether it keeps the stack's containers from running."""
+        """Whether the restore currently prevents the stack's containers from running."""
         return self.lacks_data or self.status in (RestoreStatus.STOPPING, RestoreStatus.LOADING)
 
     @property
@@ -211,7 +217,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def staged_volumes(self) -> list[VolumeRestore]:
-        """The volumes with a new copy of which only this row has a record."""
+        """The volumes whose new copy has not been swapped in yet, and is therefore recorded only in this row."""
         if self.is_swapped or self.status.is_final:
             return []
         return [each for each in self.volumes if each.engine_name and each.source != "kept"]
@@ -223,7 +229,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return replace(self, volumes=tuple(volume if each.name == volume.name else each for each in self.volumes))
 
     def holds(self, name: str) -> bool:
-        """Return whether the app or job with this bare name must not run now."""
+        """Return whether the restore currently prevents this app or job from running. `name` has no namespace."""
         is_loading = self.status is RestoreStatus.LOADING and name in self.loaders
         return self.is_holding and name not in self.spared and not is_loading
 

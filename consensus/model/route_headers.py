@@ -1,4 +1,4 @@
-"""The headers that the proxy sets for a route: fixed ones, and those of cross-origin resource sharing (CORS)."""
+"""Settings for the HTTP headers that the proxy sets on a route: fixed headers and CORS headers."""
 
 from __future__ import annotations
 
@@ -15,19 +15,23 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 _CONTROL = re.compile(r"[\0-\x1f\x7f]")
 _WORD = re.compile(r"[!-+\--~]{1,300}")
 _MAX_BYTES = 16_000
-"""Of the headers for one message, which must fit into a buffer of the proxy together with its own."""
+"""The total size limit for one message's configured headers, which must fit in a proxy buffer along with the message's
+own.
+"""
 _MAX_COUNT = 100
 _Values = Annotated[dict[str, str], Meta(max_length=_MAX_COUNT)]
 _Words = Annotated[tuple[str, ...], Meta(max_length=_MAX_COUNT)]
 
 
 class RouteHeaders(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Headers that the proxy sets, by name. Each replaces those of the same name, and an empty value only removes them.
+    """Fixed headers that the proxy sets on a route, by name.
+
+    Each header replaces existing headers with the same name. An empty value only removes them.
 
     Attributes:
-        request: the headers that replicas get. They are set after the login has been checked.
-        response: the headers that clients get, also with the proxy's own redirects and errors.
-        user: the name of a request header in which replicas get the user of `basic_auth`.
+        request: the headers sent to replicas. They are set after authentication.
+        response: the headers sent to clients, including on the proxy's own redirects and errors.
+        user: the name of a request header that passes the `basic_auth` user name to replicas.
     """
 
     request: _Values = field(default_factory=dict)
@@ -38,7 +42,7 @@ class RouteHeaders(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return hash((frozenset(self.request.items()), frozenset(self.response.items()), self.user))
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         for side, values in (("request", self.request), ("response", self.response)):
             for name, value in values.items():
                 if problem := find_header_problem(name, value, is_request=side == "request"):
@@ -54,7 +58,7 @@ class RouteHeaders(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 def find_header_problem(name: str, value: str, *, is_request: bool) -> str:
-    """Return why a route cannot set this header; "" if it can."""
+    """Return the reason why a route cannot set this header, or "" if it can."""
     if not _NAME.fullmatch(name):
         return f"expected the name of a header, such as X-Frame-Options, got {name[:100]!r}"
     if name.lower().replace("_", "-") in FRAMING_HEADERS and not (is_request and value and name.lower() == "host"):
@@ -65,7 +69,9 @@ def find_header_problem(name: str, value: str, *, is_request: bool) -> str:
 
 
 class Cors(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Which other sites may call the route from a browser. The proxy responds to preflight requests.
+    """CORS settings: which other sites may call the route from a browser.
+
+    The proxy responds to preflight requests itself.
 
     Attributes:
         origins: such as ``https://app.example.com``, or ``*`` for all.
@@ -86,7 +92,7 @@ class Cors(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     anonymous_preflight: bool = True
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         for name in ("origins", "methods", "headers", "expose_headers"):
             if len(getattr(self, name)) > _MAX_COUNT:
                 yield name, f"expected at most {_MAX_COUNT} values"

@@ -1,4 +1,4 @@
-"""The login in front of a route."""
+"""Authentication settings for HTTP routes: the cluster's built-in login, or an external auth server."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class RouteLogin(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
     forward: ForwardAuth | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         if self.forward is not None:
             yield from ((f"forward.{name}", text) for name, text in self.forward.problems())
             if self.groups:

@@ -1,4 +1,4 @@
-"""Regular expressions with which a route rewrites paths and redirects URLs.
+"""Regex-based path rewrites and URL redirects for HTTP routes.
 
 Only the syntax that means the same in Go, PCRE and Python is accepted.
 """
@@ -19,9 +19,9 @@ PATTERN_TOKEN = re.compile(
     r"(?P<repeat>(?:[*+?]|\{[0-9]{1,2}(?:,[0-9]{0,2})?\})\??)?",
     re.ASCII,
 )
-"""A bracket, an anchor, or a character or class with its `repeat`."""
+"""Matches one token of a pattern: a parenthesis, an anchor, or a character or class with its quantifier (`repeat`)."""
 _CHARACTERS = re.compile(r"[!#$&(-~]+")
-"""Without `%`, because an escaped byte has several spellings."""
+"""The characters allowed in a pattern. `%` is excluded because a percent-encoded byte has several spellings."""
 _PATH_TEXT = re.compile(r"([A-Za-z0-9._~!&()*+,;=:@/-]|%[0-9A-Fa-f]{2})*")
 _URL_TEXT = re.compile(r"([A-Za-z0-9._~!&()*+,;=:@/?#-]|%[0-9A-Fa-f]{2})*")
 _MAX_GROUPS, _MAX_REFERENCES = 9, 6
@@ -31,7 +31,7 @@ _Replacement = Annotated[str, Meta(max_length=1024)]
 
 
 class PathRewrite(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Changes the path that replicas get. The query stays.
+    """Rewrites the path that is sent to replicas. The query string is unchanged.
 
     Attributes:
         pattern: a regular expression for the path, such as ``^/old/(.*)``.
@@ -42,12 +42,12 @@ class PathRewrite(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     to: _Replacement
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         return _list_problems(self.pattern, self.to, _PATH_TEXT, "a path such as /new/$1")
 
 
 class PatternRedirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Redirects the requests whose URL the replacement changes.
+    """Redirects requests by regex replacement on the URL. It applies only if the replacement changes the URL.
 
     Attributes:
         pattern: a regular expression for the URL with its query and without a port, such as
@@ -61,14 +61,14 @@ class PatternRedirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     status: int = 308
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         yield from _list_problems(self.pattern, self.to, _URL_TEXT, "an address such as https://example.com/$1")
         if self.status not in REDIRECT_STATUSES:
             yield "status", f"expected 301, 302, 303, 307 or 308, got {self.status}"
 
 
 def count_groups(pattern: str) -> int:
-    """Return the number of capturing groups. Raises ValueError if routes cannot have `pattern`."""
+    """Return the number of capturing groups. Raises ValueError if `pattern` is not allowed in a route."""
     if len(pattern) > 512 or not _CHARACTERS.fullmatch(pattern):
         raise ValueError(f"expected up to 512 ASCII characters, without spaces, quotes and %, got {pattern[:100]!r}")
     position = 0

@@ -1,7 +1,7 @@
-"""Runs: work that is done once, by tasks that have to succeed. Their logs are kept until the run is forgotten.
+"""Runs: one-off executions whose tasks must run to successful completion.
 
-Jobs and the hooks of deployments create runs. The `owner` of a run is the `app` of its tasks, and (owner, revision) is
-the key of their spec.
+Jobs and deployment hooks create runs. A run's `owner` is the `app` of its tasks, and (owner, revision) is the key of
+their spec. The tasks' logs are kept until the run is deleted.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ import enum
 from msgspec import Struct
 
 LONGEST_RETRY_DELAY_S = 360.0
-"""Kubernetes' limit for jobs."""
+"""The same limit as for Kubernetes jobs."""
 
 
 class JobRunStatus(enum.StrEnum):
-    """`stopped`: by a user, or by a later run that replaces this one."""
+    """The status of a run. `stopped` means stopped by a user, or by a later run that replaced this one."""
 
     RUNNING = "running"
     SUCCEEDED = "succeeded"
@@ -28,11 +28,12 @@ class JobRunStatus(enum.StrEnum):
 
 
 class RunPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`completions` tasks have to succeed within `timeout_s`, at most `parallelism` of them at a time.
+    """The completion, retry and timeout rules of a run.
 
-    The run fails when more than `backoff_limit` attempts have failed. Attempts that a drain stopped do not count,
-    except with a limit of 0, which means that no task starts twice. The first retry waits `retry_delay_s`, each further
-    one twice as long.
+    `completions` tasks must succeed within `timeout_s`, with at most `parallelism` running at a time. The run fails
+    when more than `backoff_limit` attempts have failed. Attempts stopped by a node drain do not count, except with a
+    limit of 0, which guarantees that no task starts twice. The first retry waits `retry_delay_s`, and the delay doubles
+    with each further retry.
     """
 
     completions: int = 1
@@ -42,20 +43,22 @@ class RunPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     timeout_s: float | None = None
 
     def delay_s(self, failures: int) -> float:
-        """The pause before the next attempt."""
+        """Return the backoff delay before the next attempt."""
         return min(LONGEST_RETRY_DELAY_S, self.retry_delay_s * 2.0 ** min(failures - 1, 30))
 
 
 class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The slots of its tasks are numbered from 1 to `completions`; the tasks in `completed` have succeeded.
+    """The state of one run of a job or hook.
+
+    Its tasks occupy slots numbered from 1 to `completions`. `completed` lists the slots whose task has succeeded.
 
     Attributes:
-        number: counts the runs of one owner, from 1.
-        reason: why it was created, in one word: ``schedule``, ``manual``, ``created``.
-        scheduled_at_s: its instant in the schedule, in Unix seconds.
-        free_at_s: when the earlier runs that it had to wait for had ended; infinity while it waits.
+        number: the run's sequence number for its owner, starting at 1.
+        reason: why the run was created: ``schedule``, ``manual`` or ``created``.
+        scheduled_at_s: the run's scheduled time, in Unix seconds.
+        free_at_s: when the earlier runs that blocked this run ended; infinity while it is still waiting.
         retry_at_s: the earliest start of the next attempt.
-        message: why it failed or was stopped, what it waits for, or the message of the last failed attempt.
+        message: why the run failed or was stopped, what it is waiting for, or the message of the last failed attempt.
     """
 
     id: str
@@ -76,11 +79,11 @@ class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def ends_by_s(self) -> float:
-        """When the timeout is over. The time in which it waited for earlier runs does not count."""
+        """The time at which the run times out. Time spent waiting for earlier runs does not count."""
         began_at_s = max(self.created_at_s, self.free_at_s)
         return float("inf") if self.policy.timeout_s is None else began_at_s + self.policy.timeout_s
 
     @property
     def waits(self) -> bool:
-        """Whether the run waits for the tasks of earlier runs."""
+        """Whether the run is waiting for the tasks of earlier runs to end."""
         return self.free_at_s == float("inf")

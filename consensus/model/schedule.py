@@ -1,7 +1,8 @@
-"""Cron schedules: when an expression is due in a time zone. Pure: callers pass the present time.
+"""Parses cron schedules and computes their due times in a time zone. Callers pass in the current time.
 
-cronsim parses the expression, and handles hours that a clock change skips or repeats as Debian's cron does. The forms
-of Kubernetes' CronJobs that it lacks are added here: ``?``, ``@every 6h``, a leading ``CRON_TZ=``, and ``sat-sun``.
+The cronsim library parses the expression, and handles hours that daylight saving time skips or repeats as Debian's cron
+does. This module adds the Kubernetes CronJob syntax that cronsim lacks: ``?``, ``@every 6h``, a leading ``CRON_TZ=``,
+and ``sat-sun``.
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ _LONGEST_PERIOD_S = 100 * 365 * 86400
 
 
 def _split_zone(schedule: str, time_zone: str) -> tuple[str, str]:
-    """Return the schedule without its own time zone, and the zone that counts."""
+    """Strip a leading ``TZ=`` or ``CRON_TZ=`` and return (schedule, effective time zone)."""
     found = _ZONE.match(schedule)
     return (schedule[found.end() :].strip(), found[1]) if found else (schedule.strip(), time_zone)
 
 
 def _read_period_s(line: str) -> int | None:
-    """Return the whole seconds of ``@every 1h30m``, 0 if they cannot be read, and None for another form."""
+    """Return the period of ``@every 1h30m`` in whole seconds, 0 if it is invalid, or None for other syntax."""
     if not line.startswith("@every"):
         return None
     text = line.removeprefix("@every").strip()
@@ -63,14 +64,15 @@ def _is_zone(name: str) -> bool:
 
 
 def has_added_form(schedule: str) -> bool:
-    """Return whether a schedule has one of the forms that cronsim lacks."""
+    """Return whether a schedule uses Kubernetes syntax that cronsim does not support."""
     return bool(_ZONE.match(schedule) or "@every" in schedule or "?" in schedule or _TO_SUNDAY.search(schedule))
 
 
 def convert_kubernetes_steps(schedule: str) -> str:
-    """Return the schedule of a CronJob in Debian's terms.
+    """Convert a Kubernetes CronJob schedule to the equivalent schedule for Debian's cron.
 
-    If both fields of days are restricted, either one suffices. Only Kubernetes counts ``*/2`` as restricted.
+    If day-of-month and day-of-week are both restricted, a match of either is enough. Only Kubernetes counts ``*/2`` as
+    restricted, so such steps are rewritten as explicit ranges.
     """
     fields = schedule.split()
     if len(fields) < 5 or any(re.fullmatch(r"[*?](/1)?", fields[at]) for at in (-3, -1)):
@@ -81,7 +83,7 @@ def convert_kubernetes_steps(schedule: str) -> str:
 
 
 def schedule_problems(schedule: str, time_zone: str) -> Iterator[tuple[str, str]]:
-    """Errors in a schedule and its time zone, as pairs of field and message."""
+    """Yield (field, message) for each error in a schedule and its time zone."""
     line, zone = _split_zone(schedule, time_zone)
     period_s = _read_period_s(line)
     if period_s == 0:
@@ -101,9 +103,9 @@ def schedule_problems(schedule: str, time_zone: str) -> Iterator[tuple[str, str]
 
 
 def next_due_s(schedule: str, time_zone: str, after_s: float) -> float:
-    """The first due time after `after_s`, in Unix seconds; infinity if there is none.
+    """Return the first due time after `after_s` in Unix seconds, or infinity if there is none.
 
-    ``@every`` counts from 1970 on, so that neither a change of the leader nor an update shifts its times.
+    ``@every`` periods are counted from the Unix epoch, so that neither a leader change nor an update shifts them.
     """
     line, zone = _split_zone(schedule, time_zone)
     if period_s := _read_period_s(line):
@@ -113,7 +115,7 @@ def next_due_s(schedule: str, time_zone: str, after_s: float) -> float:
 
 
 def last_due_s(schedule: str, time_zone: str, after_s: float, until_s: float) -> float | None:
-    """The last due time after `after_s` and up to `until_s`, in Unix seconds; None if there is none."""
+    """Return the last due time in the interval (`after_s`, `until_s`] in Unix seconds, or None."""
     first_s = next_due_s(schedule, time_zone, after_s)
     if first_s > until_s:
         return None

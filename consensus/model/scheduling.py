@@ -1,4 +1,4 @@
-"""Settings of the scheduler, which places tasks on nodes: `scheduler.*`."""
+"""The `scheduler.*` cluster settings, which control how tasks are placed on nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _Weight = Meta(ge=0, le=1)
 
 
 class SchedulerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users.
+    """Scheduler settings. Each field is a separate setting with a user-facing description.
 
     CPU can be overcommitted more than memory, because containers can share it over time. The weights are shares of a
     node's score, which `hivemind/orchestrator/scheduler/score.py` computes.

@@ -1,4 +1,4 @@
-"""The second factor of a user's login: time-based codes (TOTP), with recovery codes for a lost device."""
+"""Two-factor authentication: time-based one-time passwords (TOTP), and recovery codes for a lost device."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from msgspec import Meta, Struct
 FREE_GUESSES = 5
 FIRST_WAIT_S = 30.0
 LONGEST_WAIT_S = 3600.0
-"""Three of a million codes are right at a time, so 24 guesses a day succeed once in 38 years."""
+"""Three codes in a million are valid at any time, so 24 guesses a day succeed once in 38 years."""
 
 
 class AuthSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users."""
+    """Authentication settings. Each field is a separate setting with a user-facing description."""
 
     require_totp: Annotated[
         bool, Meta(description="whether users with a password must set up a second factor before anything else")
@@ -21,11 +21,11 @@ class AuthSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Proof(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A code that a node has found right. The state machine decides whether it is still unused.
+    """A one-time code that a node has verified. The state machine then checks that it has not been used.
 
     Attributes:
-        factor_id: the `SecondFactor.id` against which the node has checked the code.
-        step: the time step of a code from the device, or 0.
+        factor_id: the `SecondFactor.id` against which the node verified the code.
+        step: the TOTP time step of a code from the user's device, or 0.
         recovery_hash: the hash of a recovery code, or "".
     """
 
@@ -35,17 +35,17 @@ class Proof(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class SecondFactor(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A secret that a user's device shares with the cluster.
+    """A user's TOTP secret, with its recovery codes and lockout state.
 
     Attributes:
-        id: differs for each secret, and stays when the secret is sealed with another key.
-        is_confirmed: whether the user has shown a first code. Until then, the password alone is enough.
-        last_step: the time step of the last accepted code. Only later ones are accepted.
-        recovery_hashes: SHA-256 of the unused recovery codes, which have 80 random bits each.
-        wrong_codes: how many came since the last right one or the last new password, at all nodes together.
-        locked_until_s: Unix time until which only recovery codes are accepted.
-        kept_token_id: the token of the request that confirmed the secret. That ended all other tokens of the user; this
-            one holds while the user's credentials have `kept_version`.
+        id: unique for each secret, and unchanged when the secret is re-encrypted with another key.
+        is_confirmed: whether the user has entered a first valid code. Until then, the password alone is enough.
+        last_step: the time step of the last accepted code. Only codes from later steps are accepted.
+        recovery_hashes: the SHA-256 hashes of the unused recovery codes, which have 80 random bits each.
+        wrong_codes: the number of wrong codes, across all nodes, since the last valid code or password change.
+        locked_until_s: the Unix time until which only recovery codes are accepted.
+        kept_token_id: the token of the request that confirmed the secret. Confirming revokes all of the user's other
+            tokens; this token stays valid while the user's credentials version equals `kept_version`.
     """
 
     user_id: str
@@ -61,7 +61,7 @@ class SecondFactor(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def compute_wait_s(wrong_codes: int) -> float:
-    """Return how long no code is accepted after this many wrong ones in a row."""
+    """Return the lockout time after this many consecutive wrong codes."""
     if wrong_codes < FREE_GUESSES:
         return 0.0
     return min(LONGEST_WAIT_S, FIRST_WAIT_S * 2.0 ** min(wrong_codes - FREE_GUESSES, 16))

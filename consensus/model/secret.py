@@ -1,7 +1,8 @@
-"""Secrets. Their values are sealed by the node that takes the request, so the log and backups never have them plain.
+"""Stored secrets and their encrypted values.
 
-Three keys are involved: a data key seals values. The member key, which is on the disk of each member and never in the
-replicated state, seals the data keys. `hivemind/credentials/secret_values.py` seals and opens.
+The node that receives a request encrypts ("seals") the value, so the Raft log and backups never contain plaintext.
+Values are encrypted with a data key. Data keys are encrypted with the member key, which is stored on each member's disk
+and never in the replicated state. `hivemind/credentials/secret_values.py` does the encryption and decryption.
 """
 
 from __future__ import annotations
@@ -14,20 +15,21 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.versions import Versioned
 
 RELEASE_PREFIX = "helm-release."
-"""Begins the names of the secrets that hold Helm releases."""
+"""The name prefix of the secrets that store Helm releases."""
 
 
 class SecretUnavailable(Exception):
-    """A secret's value cannot be read on this node. The text names the secret and the reason, never the value."""
+    """A secret's value cannot be read on this node. The message names the secret and reason, never the value."""
 
 
 class Secret(Versioned, frozen=True, kw_only=True, omit_defaults=True):
-    """A secret without its values.
+    """A secret's metadata, without its values.
 
     Attributes:
-        type: `registry` for the login to an image registry, whose value is the password or token.
-        host: the registry, such as ``ghcr.io``, or a part of it, such as ``ghcr.io/team``; only of type `registry`.
-        username: the user of the registry; only of type `registry`.
+        type: `registry` for the credentials of an image registry, whose value is the password or token.
+        host: the registry, such as ``ghcr.io``, or a path prefix in it, such as ``ghcr.io/team``; only for type
+            `registry`.
+        username: the registry user; only for type `registry`.
     """
 
     type: Literal["text", "registry"] = "text"
@@ -36,7 +38,7 @@ class Secret(Versioned, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DataKey(Struct, frozen=True, kw_only=True):
-    """A key that seals the values of secrets, sealed itself with the member key."""
+    """A key that encrypts secret values. It is itself encrypted with the member key."""
 
     id: str
     key_sealed: bytes
@@ -44,9 +46,10 @@ class DataKey(Struct, frozen=True, kw_only=True):
 
 
 class SealedValue(Struct, frozen=True, kw_only=True):
-    """The value of a version, and the key that opens it. The state already has the key, unless this is its first use.
+    """An encrypted secret value, together with the data key that decrypts it.
 
-    `sealed` is bound to namespace, name and version, so that it cannot be passed off as another secret's value.
+    The replicated state already contains the key, unless this is its first use. `sealed` is bound to the namespace,
+    name and version, so that it cannot be passed off as another secret's value.
     """
 
     sealed: bytes
@@ -54,12 +57,13 @@ class SealedValue(Struct, frozen=True, kw_only=True):
 
 
 class SecretVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A version of a secret.
+    """One version of a secret.
 
     Attributes:
         id: see `version_id`.
-        data_key: the id of the key that opens `sealed`.
-        author_rights: those of the request that wrote or approved it; None before feature level 6.
+        data_key: the id of the key that decrypts `sealed`.
+        author_rights: the permission level of the request that wrote or approved the version; None before feature level
+            6.
     """
 
     id: str
@@ -72,7 +76,10 @@ class SecretVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class SecretAccess(Struct, frozen=True, kw_only=True):
-    """When a container that uses the secret was started last. A row of its own, so that the secret keeps its ETag."""
+    """The last time a container that uses the secret was started.
+
+    This is a separate row so that updating it does not change the secret's ETag.
+    """
 
     secret: str
     at_s: float

@@ -1,6 +1,7 @@
-"""References in the texts of a spec, which stand for secret values until a node starts or probes a container.
+"""Placeholders for secret values in the strings of a spec.
 
-A reference such as ``$(HIVEMIND_SECRET_PASSWORD)`` names a variable that the container gets from a secret.
+A reference such as ``$(HIVEMIND_SECRET_PASSWORD)`` names a variable that the container gets from a secret. A node
+expands references only when it starts or probes the container.
 """
 
 from __future__ import annotations
@@ -13,23 +14,23 @@ from consensus.model.expansion import get_allowance
 PREFIX = "HIVEMIND_SECRET_"
 REFERENCE = re.compile(rf"\$\(({PREFIX}\w+)\)")
 VARIABLES_SECRET = "hivemind.variables"
-"""The secret with the values for the references in a namespace's files, in the form of ``.env``."""
+"""The name of the secret, in ``.env`` format, that holds the values for the references in a namespace's files."""
 GROWTH = "secret variables"
 SHORTEST = 4
-"""A shorter value is in too many texts by chance. The logs of runs have the same limit."""
+"""Shorter values would occur in too many strings by chance. Masking in run logs uses the same limit."""
 SHORTEST_NUMBER = 6
 """Numbers with fewer digits are ports, sizes and counts rather than passwords."""
 EXPANDED_FIELDS = frozenset({
     "command", "args", "entrypoint", "env", "labels", "health_check", "startup_check", "readiness_check", "post_start",
     "pre_stop", "http", "path", "headers", "update_strategy", "hooks", "pre", "post", "rollback",
 })  # fmt: skip
-"""The fields in which nodes expand references, with the fields that lead to them."""
+"""The fields in which nodes expand references, including their parent fields."""
 
 
 def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
-    """Yield the name of the reference, the name and the value of each variable that is worth hiding.
+    """Yield (reference name, variable name, value) for each variable that is long enough to hide.
 
-    The first variable of a name gets the reference of that name.
+    If several variables map to the same reference name, the first gets it and later ones get a numeric suffix.
     """
     taken: set[str] = set()
     for name, value in variables:
@@ -41,9 +42,10 @@ def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str,
 
 
 def expand(text: str, variables: Mapping[str, str]) -> str:
-    """Return `text` with the values of its references. Raises TooLarge.
+    """Replace the references in `text` with their values. Raises TooLarge.
 
-    Unknown ones stay: the API refuses them, but apps that version 0.5.0 accepted must still start.
+    Unknown references are left unchanged: the API now refuses them, but apps that version 0.5.0 accepted must still
+    start.
     """
     if PREFIX not in text:
         return text
@@ -52,22 +54,25 @@ def expand(text: str, variables: Mapping[str, str]) -> str:
 
 
 def list_variables(text: str) -> list[str]:
-    """Return the names of the variables that `text` refers to, each once."""
+    """Return the distinct names of the variables that `text` refers to."""
     return [name.removeprefix(PREFIX) for name in dict.fromkeys(REFERENCE.findall(text))]
 
 
 def fill(text: str, values: Mapping[str, str]) -> str:
-    """Expand references as `expand` does, with `values` by the names of the variables. Raises TooLarge."""
+    """Like `expand`, but with `values` keyed by variable name without the prefix. Raises TooLarge."""
     return expand(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
 
 
 def mask(message: str, values: Mapping[str, str]) -> str:
-    """Return `message` with references in place of `values`, in any case, because parsers quote what they reject."""
+    """Replace secret values in an error message with their references, ignoring case.
+
+    This is needed because parsers quote the input that they reject.
+    """
     names = sorted((name for name in values if values[name]), key=lambda name: -len(values[name]))
     if not names:
         return message
     forms = (f"({re.escape(values[name])}|{re.escape(repr(values[name])[1:-1])})" for name in names)
-    # A reference stays whole, although its name may contain a value.
+    # Existing references are left intact, even if their names contain a secret value.
     pattern = re.compile("|".join([*forms, rf"\$\({PREFIX}\w+\)"]), re.IGNORECASE)
     return pattern.sub(
         lambda found: f"$({PREFIX}{names[found.lastindex - 1]})" if found.lastindex else found[0], message
@@ -75,7 +80,7 @@ def mask(message: str, values: Mapping[str, str]) -> str:
 
 
 def describe_shown(variable: str) -> str:
-    """Return the warning for a field that gets the value of a secret variable."""
+    """Return the warning for a field that exposes the value of a secret variable."""
     return f"shows the secret variable {variable} to all who may see the stack"
 
 

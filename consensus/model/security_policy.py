@@ -1,4 +1,4 @@
-"""Security policies: which images may run."""
+"""Security policies, which restrict images by their vulnerabilities and their registry."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ class VulnerabilityException(Struct, frozen=True, kw_only=True, forbid_unknown_f
     """A vulnerability that a policy accepts.
 
     Attributes:
-        id: such as ``CVE-2023-45853``, in any letter case.
-        expires: a day, through which the exception holds, or a time. Without it, the exception does not end.
+        id: the vulnerability's id, such as ``CVE-2023-45853``; case-insensitive.
+        expires: the last day on which the exception applies, or an exact time. By default the exception never expires.
     """
 
     id: Annotated[str, Meta(min_length=1, max_length=100)]
@@ -34,23 +34,26 @@ class VulnerabilityException(Struct, frozen=True, kw_only=True, forbid_unknown_f
 
     @property
     def expires_at_s(self) -> float | None:
-        """Raises ValueError."""
+        """The expiry as Unix time, or None. Raises ValueError if `expires` is invalid."""
         return None if self.expires is None else parse_deadline(self.expires)
 
 
 class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Which images may run in a namespace.
+    """A policy that restricts which images may run in a namespace.
 
     Attributes:
-        name: a title for people.
+        name: a display name.
         max_severity: images with more severe vulnerabilities are not compliant.
-        block_on_severity: from this severity on, vulnerabilities make the image refused; ``none``: no image is.
-        allowed_registries: the hosts of registries; ``local`` are images that were built on a node. Empty: all.
+        block_on_severity: images with vulnerabilities of this severity or higher are refused; with ``none``, no image
+            is refused for its vulnerabilities.
+        allowed_registries: the allowed registry hosts; ``local`` means images built on a node. Empty allows all.
         ignore_unfixed: whether vulnerabilities without a fixed version are ignored.
-        unscanned: what happens to images that no node could scan, or only without the Java database that they need.
+        unscanned: whether to allow images that no node could scan, or that were scanned without the Java database they
+            need.
         exceptions: vulnerabilities that are accepted.
-        namespaces: where the policy holds. Empty: everywhere; `default` only where no other policy holds.
-        enforce: whether images are refused. Otherwise the policy only warns.
+        namespaces: the namespaces to which the policy applies; empty means all. The policy `default` applies only where
+            no other policy does.
+        enforce: whether violating images are refused. Otherwise the policy only warns.
     """
 
     id: Name
@@ -74,7 +77,7 @@ class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return None if self.block_on_severity.lower() == "none" else Severity.of(self.block_on_severity)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         blocked = self.blocked_from
         if blocked is not None and blocked <= self.worst_allowed:
             yield (
@@ -102,4 +105,4 @@ BUILT_IN = SecurityPolicy(
     unscanned="allow",
     enforce=False,
 )
-"""In force until `default` is replaced."""
+"""The built-in policy, which applies until a user replaces `default`."""

@@ -1,4 +1,4 @@
-"""The settings on the command line of a PostgreSQL server, and the spellings of their values. Pure."""
+"""Parses the settings on a PostgreSQL server's command line, and interprets their values."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ _ZERO = re.compile(r"[+-]?(0[xob])?0+(\.0*)?")
 
 
 def read_options(words: Iterable[str]) -> dict[str, str]:
-    """Return the values of ``-c name=value`` and ``--name=value`` up to their first space, also within a script."""
+    """Return the ``-c name=value`` and ``--name=value`` settings in a command line or shell script.
+
+    Each value is cut off at its first space.
+    """
     return {name.lower().replace("-", "_"): value for name, value in _OPTION.findall(" ".join(words))}
 
 
 def is_off(value: str) -> bool:
-    """Return whether PostgreSQL reads the value of a Boolean setting as false. It accepts unambiguous prefixes."""
+    """Return whether PostgreSQL reads a Boolean setting's value as false. It accepts unambiguous prefixes."""
     value = value.strip().lower()
     return value in ("0", "of", "off") or (bool(value) and ("false".startswith(value) or "no".startswith(value)))
 

@@ -1,6 +1,6 @@
-"""Services: a name and a virtual address for the replicas of one or more apps.
+"""Services: a stable name and virtual IP address that load-balance over the replicas of one or more apps.
 
-The endpoints are the apps' replicas that can serve, and the addresses in `endpoints`.
+A service's endpoints are the replicas that are able to serve, plus the external addresses in `endpoints`.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ class ServiceCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     Attributes:
         protocol: http, https, tcp or command.
-        path: for http and https.
+        path: the request path, for http and https.
         port: a container port or the name of one, by default the app's first.
-        command: run in the container by its shell.
+        command: a shell command to run in the container.
         healthy_threshold: the number of consecutive successes after which a failing replica gets requests again.
         unhealthy_threshold: the number of consecutive failures after which a replica gets no more requests.
     """
@@ -67,12 +67,12 @@ class ServiceCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class ServicePort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A port of the service's virtual address.
+    """A port on the service's virtual address.
 
     Attributes:
-        target_port: the port of the endpoints, by default `port`. A name means the port that each app calls so.
-        host_port: the port under which every node publishes it; by default it is not published.
-        mode: with `host`, a node leads `host_port` only to its own replicas, which then see the client's address.
+        target_port: the port on the endpoints; by default `port`. A name refers to the port with that name in each app.
+        host_port: the port on which every node publishes this port; by default it is not published.
+        mode: with `host`, a node forwards `host_port` only to its own replicas, which then see the client's address.
     """
 
     port: PortNumber
@@ -87,7 +87,7 @@ class ServicePort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
 
 class GivenEndpoint(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The address of a server outside the cluster. `port` is by default the target port of the service's port."""
+    """The address of a server outside the cluster. `port` defaults to the service port's target port."""
 
     ip_address: str
     port: PortNumber | None = None
@@ -95,7 +95,7 @@ class GivenEndpoint(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The settings of a service that users can change. None keeps the present value.
+    """The user-editable settings of a service. None keeps the current value.
 
     Attributes:
         session_affinity: with client-ip, all connections of a client go to the same endpoint while it is available.
@@ -103,10 +103,10 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         prefer: with local, a node sends requests to endpoints on the same node while there are any.
         proxy_protocol: with v2, each TCP connection to an endpoint begins with a PROXY protocol header, which has the
             client's address.
-        weights: the weights of the apps that share the service. By default, an app's weight is its number of
-            endpoints, so that all endpoints get the same share of the requests.
+        weights: the weights of the apps that share the service. By default, an app's weight is its number of endpoints,
+            so that all endpoints get the same share of the requests.
         ports: ports of the virtual address in addition to the container ports of the service's apps.
-        endpoints: servers outside the cluster that get requests beside the service's apps.
+        endpoints: servers outside the cluster that receive requests in addition to the service's apps.
     """
 
     load_balancing_strategy: Strategy | None = None
@@ -120,12 +120,12 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     endpoints: list[GivenEndpoint] | None = None
 
     def given(self) -> dict[str, Any]:
-        """The settings that are not None, by name."""
+        """Return the settings that are not None, by name."""
         values = {name: getattr(self, name) for name in ServiceChange.__struct_fields__}
         return {name: value for name, value in values.items() if value is not None}
 
     def problems(self, service_range: str = DEFAULT_SERVICE_RANGE) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field path and message."""
+        """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         if self.session_timeout is not None:
             try:
                 if not duration_s(self.session_timeout) > 0:
@@ -152,11 +152,11 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Service(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A service as the cluster stores it.
+    """A service's stored state.
 
     Attributes:
         virtual_ip: never changes while the service exists; "" if the range had no free address.
-        own: whether a user created the service. It then stays when its last app is deleted.
+        own: whether a user created the service explicitly. If so, it is kept when its last app is deleted.
     """
 
     name: str
@@ -180,7 +180,7 @@ class Service(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def host_ports(self) -> list[tuple[int, str]]:
-        """The (host port, protocol) pairs of `ports`; apps publish theirs themselves."""
+        """The (host port, protocol) pairs published by `ports`. Ports that apps publish are not included."""
         return [(port.host_port, port.protocol) for port in self.ports if port.host_port is not None]
 
 
@@ -188,9 +188,9 @@ _parse_range = lru_cache(maxsize=4)(ipaddress.IPv4Network)
 
 
 def free_address(name: str, taken: Container[str], service_range: str) -> str | None:
-    """A free virtual address in `service_range`, or None.
+    """Return an unused virtual address in `service_range`, or None if the range is full.
 
-    The search starts at a hash of `name`, so that a service that is created again usually gets the same address.
+    The search starts at a hash of `name`, so that a recreated service usually gets the same address.
     """
     network = _parse_range(service_range)
     count = network.num_addresses - 2

@@ -1,4 +1,4 @@
-"""Settings of the whole cluster, with keys of the form ``<section>.<field>``.
+"""The registry of cluster-wide settings, whose keys have the form ``<section>.<field>``.
 
 Each section is a Struct in SECTIONS. Its fields are scalars with defaults, and `Meta` gives bounds and descriptions.
 Validation, API and command line are derived from these types.
@@ -70,7 +70,7 @@ _LEVELS = {
 
 
 class Setting(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A setting that was changed. All others have their defaults."""
+    """A stored override of one setting. Settings without an override have their default value."""
 
     key: str
     value: Value
@@ -81,8 +81,8 @@ class SettingKind(Struct, frozen=True):
     """The definition of a setting.
 
     Attributes:
-        expected: describes valid values, as in "expected true or false".
-        level: the feature level that the cluster needs to store it.
+        expected: a description of the valid values, for messages such as "expected true or false".
+        level: the cluster feature level that is required to store the setting.
         is_url: whether values may be URLs.
     """
 
@@ -95,7 +95,7 @@ class SettingKind(Struct, frozen=True):
     is_url: bool = False
 
     def parsed(self, value: Value) -> Value:
-        """`value`, converted to the type of the setting.
+        """Return `value` converted to the setting's type.
 
         Raises:
             ValueError: the value is not valid. The message names the key.
@@ -107,7 +107,10 @@ class SettingKind(Struct, frozen=True):
             raise ValueError(f"{self.key}: expected {self.expected}, got {_shown(value)}") from None
 
     def checked(self, value: Value) -> Value:
-        """As `parsed`, for requests: it also refuses values that earlier versions have stored, but that cannot work."""
+        """Validate a value from an API request, more strictly than `parsed`.
+
+        It also rejects unusable URLs that earlier versions accepted and may have stored.
+        """
         parsed = self.parsed(value)
         if self.is_url and isinstance(parsed, str) and "://" in parsed:
             for key, message in url_problems(self.key, parsed, [parsed.partition("://")[0]]):
@@ -116,12 +119,15 @@ class SettingKind(Struct, frozen=True):
 
 
 def kinds() -> Mapping[str, SettingKind]:
-    """All settings by key, in the order of the sections and their fields."""
+    """Return the definitions of all settings by key, in the order of the sections and their fields."""
     return _KINDS
 
 
 def section_of(settings: Mapping[str, Setting], section: type[T]) -> T:
-    """The settings of one section. Values that another version stored and this one does not accept are ignored."""
+    """Return the effective settings of one section.
+
+    Values that were stored by another version and are invalid in this one are ignored.
+    """
     given: dict[str, Any] = {}
     for kind in _KINDS.values():
         if kind.section is section and (setting := settings.get(kind.key)) is not None:
@@ -133,7 +139,7 @@ def section_of(settings: Mapping[str, Setting], section: type[T]) -> T:
 
 
 def _shown(value: Value) -> str:
-    """The value in an error message, which also goes to the audit log: without a login in a URL."""
+    """Format a value for an error message, redacting URL credentials because the message is audit-logged."""
     return repr(re.sub("//[^/]*@", "//…@", value) if isinstance(value, str) else value)
 
 

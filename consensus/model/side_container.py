@@ -1,4 +1,4 @@
-"""Further containers of a replica: sidecars and init containers."""
+"""Specs of a replica's additional containers: sidecars and init containers."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from consensus.model.resources import Resources
 
 
 class SideContainer(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A sidecar or init container. It shares the replica's address, `localhost` and host name. Its checks need a port.
+    """A sidecar or init container.
+
+    It shares the replica's address, `localhost` and host name. Its health checks must specify a port.
 
     Attributes:
-        name: for `logs -c NAME`, and `exec`.
+        name: selects the container in `logs -c NAME` and `exec`.
         image: the container's image.
-        image_digest, image_architectures, command, args, resources, env, volumes, health_check, stop_signal: as those
-            of an app.
+        image_digest, image_architectures, command, args, resources, env, volumes, health_check, stop_signal: the same
+            as for an app.
     """
 
     name: Name
@@ -39,9 +41,9 @@ class SideContainer(ContainerSettings, frozen=True, kw_only=True, forbid_unknown
     stop_signal: str | None = None
 
     def problems(self, *, port_names: Collection[str] = ()) -> Iterator[tuple[str, str]]:
-        """Checks beyond the types: pairs of field path and what was expected there.
+        """Yield (field path, message) for each validation error that the type annotations cannot catch.
 
-        `port_names`: the names of the app's ports, which checks may use.
+        `port_names` are the names of the app's ports, which health checks may refer to.
         """
         yield from super().problems()
         yield from image_problems("image", self.image)
@@ -52,11 +54,11 @@ class SideContainer(ContainerSettings, frozen=True, kw_only=True, forbid_unknown
             yield path, "required beside the main container" if text == NO_PORT else text
 
     def problems_as_init(self) -> Iterator[tuple[str, str]]:
-        """Fields that an init container cannot have."""
+        """Yield (field, message) for each field that is set but not allowed in an init container."""
         for name in ("health_check", "startup_check", "readiness_check", "post_start", "pre_stop"):
             if getattr(self, name) is not None:
                 yield name, "expected none: an init container runs to its end before the others start"
 
 
 SETTINGS = tuple(name for name in SideContainer.__struct_fields__ if name != "name")
-"""The fields that the main container has, too, in the app's spec."""
+"""The fields that side containers have in common with the main container in the app's spec."""

@@ -1,8 +1,8 @@
-"""Compares and merges specs field by field, as Kubernetes' strategic merge does.
+"""Field-by-field diff and three-way merge of specs, like Kubernetes' strategic merge.
 
-A spec is split into its fields, maps into their entries, and the lists in `_LIST_KEYS` into their items. Everything
-else, including an item, is one value. So two changes conflict only if they have the same `Path`, and a merge never
-combines parts of two health checks or of two routes.
+A spec is split into fields, maps into entries, and the lists in `_LIST_KEYS` into items. Everything else, including a
+list item, is treated as a single value. Two changes therefore conflict only if they have the same `Path`, and a merge
+never mixes parts of two health checks or two routes.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ from consensus.model.resources import Resources
 T = TypeVar("T")
 C = TypeVar("C", bound=ContainerSettings)
 Path = tuple[str, ...]
-"""The place of a value, such as ``("env", "DEBUG")``. Further items with the same key get ``#2``, ``#3`` and so on.
+"""The location of a value in a spec, such as ``("env", "DEBUG")``.
 
-Settings store paths, so the keys must not change.
+List items with duplicate keys get the suffixes ``#2``, ``#3`` and so on. Stack settings store paths, so the keys must
+not change.
 """
 MOUNT_FIELDS = ("volumes", "binds", "scratch")
 SIDE_FIELDS = ("sidecars", "init_containers")
@@ -34,12 +35,12 @@ _ABSENT: Any = object()
 
 
 def name_variable_mount(variable: str) -> str:
-    """Return the key of a secret or config file that sets a variable."""
+    """Return the merge key of a secret or config that is provided as an environment variable."""
     return f"env:{variable}"
 
 
 def identify_route(route: HttpRoute) -> str:
-    """Return the key of a route: its domain and path, after ``=`` if it is exact."""
+    """Return the merge key of a route: its domain and path, prefixed with ``=`` if the route is exact."""
     return "=" * route.exact + route.domain + ("" if route.path == "/" else route.path)
 
 
@@ -67,7 +68,7 @@ def is_keyed_list(field: str) -> bool:
 
 
 def split_value(path: Path, value: Any) -> dict[str, Any] | None:
-    """Return the parts of a value by their keys; None if it is merged as a whole."""
+    """Split a value into its parts by key. Return None if the value is merged as a whole."""
     if isinstance(value, ContainerSettings | Resources):
         value = asdict(value)
     if isinstance(value, dict):
@@ -93,7 +94,7 @@ def _split_all(path: Path, *values: Any) -> list[dict[str, Any]] | None:
 
 
 def list_differences(old: object, new: object, path: Path = ()) -> Iterator[Path]:
-    """Yield the paths at which two specs differ. The order of keyed items is no difference."""
+    """Yield the paths at which two specs differ, ignoring the order of keyed list items."""
     if old == new:
         return
     if (parts := _split_all(path, old, new)) is None:
@@ -105,9 +106,10 @@ def list_differences(old: object, new: object, path: Path = ()) -> Iterator[Path
 
 
 def apply_changes(target: T, old: T, new: T, accepts: Callable[[Path, bool], bool], path: Path = ()) -> T:
-    """Return `target` with the changes that lead from `old` to `new`.
+    """Apply the changes between `old` and `new` to `target`, and return the result.
 
-    `accepts` decides on each change. It gets the path, and whether `target` has a third value there.
+    `accepts` is called for each change with the path and a conflict flag, which is true if `target` differs from both
+    `old` and `new` at that path.
     """
     if old == new or target == new:
         return target
@@ -126,11 +128,11 @@ def apply_changes(target: T, old: T, new: T, accepts: Callable[[Path, bool], boo
 
 
 def sort_keyed_lists(container: C) -> C:
-    """Return a container whose mounts, ports, routes and dependencies, whose order has no meaning, are sorted."""
+    """Return the container with its order-independent lists sorted: mounts, ports, routes and dependencies."""
     lists = {name: items for name in _UNORDERED_KEYS if len(items := getattr(container, name, ())) > 1}
     return replace(container, **{name: sorted(items, key=repr) for name, items in lists.items()})
 
 
 def name_field(path: Path) -> str:
-    """Return the name of a path for messages: the field, or ``env.NAME`` for a variable."""
+    """Format a path for messages: the top-level field's name, or ``env.NAME`` for a variable."""
     return f"env.{path[1]}" if path[0] == "env" else path[0]

@@ -1,7 +1,7 @@
-"""Merge patches on specs, as in Kustomize. They let any field of a service be a stack setting.
+"""Kustomize-style merge patches for specs, which let stack settings override any field of a service.
 
-A patch is a list of values with their paths. The paths are those of `spec_merge`: a field, an entry of a map, an item
-of a keyed list, or a field of a sidecar. A patch therefore changes the same units that a merge keeps apart.
+A patch is a list of values with their paths. As in `spec_merge`, a path addresses a field, a map entry, an item of a
+keyed list, or a field of a sidecar. Patches and merges therefore have the same granularity.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed
 
 C = TypeVar("C", bound=ContainerSettings)
 IDENTITY_FIELDS = ("name", "namespace", "kind")
-"""These say which service a spec is, so a patch cannot change them."""
+"""The fields that identify a service. A patch cannot change them."""
 _SPECS = (AppSpec, JobSpec)
 
 
 class FieldValue(Struct, frozen=True):
-    """One entry of a patch. `value` is in its JSON form. None removes an entry or item, and resets a field."""
+    """One entry of a patch, with `value` in JSON form. None removes a map entry or list item, or resets a field."""
 
     path: Path
     value: Any = None
@@ -44,12 +44,12 @@ class InvalidPatch(ValueError):
 
 
 def name_path(path: Path) -> str:
-    """Return the name under which users see and unset a path, such as ``volumes./app/uploads``."""
+    """Return the dotted name by which users see and unset a path, such as ``volumes./app/uploads``."""
     return ".".join(path)
 
 
 def is_named_by(path: Path, name: str) -> bool:
-    """Return whether `name` is that of `path`, or of a field that contains it."""
+    """Return whether the dotted `name` refers to `path` or to one of its parents."""
     return any(name_path(path[:length]) == name for length in range(1, len(path) + 1))
 
 
@@ -73,9 +73,10 @@ def _convert(path: Path, value: Any, kind: Any) -> Any:
 
 
 def parse_patch(patch: Mapping[str, Any]) -> list[FieldValue]:
-    """Return the entries of a patch in the API's form. Raises InvalidPatch.
+    """Parse a patch from its API form into a list of entries. Raises InvalidPatch.
 
-    A keyed list is given as a list of the items to set, or as a map from keys to items, in which null removes one.
+    A keyed list is given either as a list of the items to set, or as a map from keys to items, in which null removes an
+    item.
     """
     return list(_parse(patch, (), _map_fields(*_SPECS)))
 
@@ -118,7 +119,7 @@ def _parse_items(path: Path, given: Any, kind: Any) -> Iterator[FieldValue]:
 
 
 def format_patch(entries: Iterable[FieldValue]) -> dict[str, Any]:
-    """Return the API's form of entries that do not contain each other."""
+    """Convert patch entries to the nested API form. No entry's path may be a prefix of another's."""
     patch: dict[str, Any] = {}
     for each in entries:
         inner = patch
@@ -129,7 +130,7 @@ def format_patch(entries: Iterable[FieldValue]) -> dict[str, Any]:
 
 
 def combine_patches(old: Iterable[FieldValue], new: Iterable[FieldValue]) -> tuple[FieldValue, ...]:
-    """Return a patch with the effect of `old` followed by `new`. Outer paths come before the paths within them."""
+    """Return a patch equivalent to `old` followed by `new`. Parent paths come before their children."""
     added = {each.path: each for each in new}
     kept = (each for each in old if not any(each.path[: i + 1] in added for i in range(len(each.path))))
     # The sort is stable, because the order of sidecars and init containers matters.
@@ -137,7 +138,7 @@ def combine_patches(old: Iterable[FieldValue], new: Iterable[FieldValue]) -> tup
 
 
 def read_path(container: ContainerSettings, path: Path) -> Any:
-    """Return the value at `path` in its JSON form; None if there is none."""
+    """Return the value at `path` in JSON form, or None if there is none."""
     value: Any = container
     for length, key in enumerate(path):
         value = (split_value(path[:length], value) or {}).get(key)
@@ -145,7 +146,7 @@ def read_path(container: ContainerSettings, path: Path) -> Any:
 
 
 def list_overridden(container: ContainerSettings, entries: Iterable[FieldValue]) -> Iterator[Path]:
-    """Yield the paths at which a patch sets a value in place of another one that is not the default."""
+    """Yield the paths at which the patch overrides an existing value that is not the default."""
     known = _map_fields(type(container))
     for each in (each for each in entries if each.value is not None and each.path[0] in known):
         is_default = getattr(container, each.path[0]) == _make_default(known[each.path[0]])
@@ -154,7 +155,10 @@ def list_overridden(container: ContainerSettings, entries: Iterable[FieldValue])
 
 
 def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Path]]:
-    """Return the patched container, and the paths that it does not have, as for an app's field in a job."""
+    """Apply a patch, and return the patched container and the paths that could not be applied.
+
+    A path cannot be applied if the container lacks it, such as an app-only field in a job.
+    """
     by_field: dict[str, list[FieldValue]] = {}
     for each in entries:
         by_field.setdefault(each.path[0], []).append(each)
@@ -166,7 +170,8 @@ def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Pa
             unused += (each.path for each in own if each.value is not None)
     image = getattr(container, "image", "")
     if digest := changes.pop("image_digest", ""):
-        # As a part of the name, the digest does not spread to the source, or to other services with this tag.
+        # Put the digest in the image name, so that it does not spread to the source or to other services with the same
+        # tag.
         changes["image"] = pinned(changes.get("image", image).partition("@")[0], digest)
     if changes.get("image", image) != image:
         changes = {"image_digest": "", "image_architectures": []} | changes
@@ -197,7 +202,7 @@ def _patch_field(value: Any, field: FieldInfo, entries: list[FieldValue], unused
 
 
 def _replace_mounts(container: C, entries: Mapping[str, list[FieldValue]]) -> C:
-    """Remove the mounts of other kinds from the paths at which the patch mounts something."""
+    """Remove mounts of other kinds from the container paths at which the patch adds a mount."""
     owners = {each.path[1]: name for name in MOUNT_FIELDS for each in entries.get(name, ()) if each.value is not None}
     if not owners:
         return container

@@ -1,4 +1,4 @@
-"""The SSH addresses of repositories, and the keys of their servers.
+"""Parses the SSH addresses of git repositories and the host keys of their servers.
 
 Sources: git-clone(1), "Git URLs"; sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT"; RFC 4253, 6.6.
 """
@@ -37,19 +37,22 @@ class SshAddress(Struct, frozen=True):
 
 
 class PinnedHostKey(Struct, frozen=True):
-    """The key that `server`, which is ``host:port``, showed at the first connection."""
+    """The host key that `server` (``host:port``) presented at the first connection."""
 
     server: str
     key: str
 
 
 def is_ssh(url: str) -> bool:
-    """Return whether `url` is meant as an SSH address. It may be invalid."""
+    """Return whether `url` looks like an SSH address, without validating it."""
     return url.startswith("ssh://") or re.match("[^/:]+@[^/]*:", url) is not None
 
 
 def parse_ssh_address(url: str) -> SshAddress | None:
-    """Return None unless `url` is an SSH address with a user. No part of it can be taken for an option."""
+    """Parse an SSH address that includes a user. Return None if `url` is not one.
+
+    No part of the result can be mistaken for a command-line option.
+    """
     for form in _FORMS:
         if (match := form.fullmatch(url)) is not None:
             return SshAddress(match["user"], match["host"], int(match.groupdict().get("port") or 22), match["path"])
@@ -65,7 +68,7 @@ def ssh_address_problems(field: str, url: str) -> Iterator[tuple[str, str]]:
 
 
 def parse_host_keys(text: str) -> list[str]:
-    """Return the keys, as ``type base64``, in the lines of a .pub file or of known_hosts. Raises ValueError."""
+    """Parse a .pub or known_hosts file, and return its keys as ``type base64``. Raises ValueError."""
     keys = []
     for line in text.splitlines():
         if line.strip() and not line.lstrip().startswith("#"):
@@ -87,6 +90,6 @@ def _has_type(encoded: str, kind: str) -> bool:
 
 
 def compute_fingerprint(key: str) -> str:
-    """Return the fingerprint of a key of `parse_host_keys`, as `ssh-keygen -l` prints it."""
+    """Return the fingerprint of a key from `parse_host_keys`, in the format of `ssh-keygen -l`."""
     digest = hashlib.sha256(base64.b64decode(key.split()[1])).digest()
     return f"SHA256:{base64.b64encode(digest).decode().rstrip('=')}"

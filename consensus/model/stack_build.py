@@ -1,4 +1,4 @@
-"""The build settings of a stack without a compose file. Each one replaces a guess of the detector."""
+"""Build settings for a stack without a compose file. Each overrides a value that is otherwise auto-detected."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from consensus.model.secret_references import PREFIX
 
 Method = Literal["dockerfile", "static", "node", "python"]
 NOT_FOR_BUILDS = frozenset({"PORT", "PATH", "HOME", "USER", "NODE_ENV"})
-"""Variables that are meant for the running service, and would break a build."""
+"""Variables that are meant for the running service and would break a build."""
 SECRETS_ARGUMENT = "HIVEMIND_BUILD_SECRETS"
-"""The build argument that the cluster fills with a keyed digest of the build secrets, for BuildKit's cache keys."""
+"""The build argument that carries a keyed digest of the build secrets, so that they affect BuildKit's cache keys."""
 VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _COMMANDS = ("install_command", "build_command", "start_command")
 _MAX_COMMAND_CHARS = 4000
@@ -28,17 +28,18 @@ _FOLDER = re.compile(r"[\w@.][\w@.+/-]{0,199}", re.ASCII)
 
 
 class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How a project without a compose file is built. Null leaves a value to the detector.
+    """How to build a project that has no compose file. Null values are detected automatically.
 
     Attributes:
-        build_method: `dockerfile` is the project's own. A method also makes deploys ignore a compose file.
-        install_command, build_command: shell commands. An empty one skips its step.
+        build_method: `dockerfile` uses the project's own Dockerfile. Setting any method also makes deploys ignore a
+            compose file.
+        install_command, build_command: shell commands. An empty command skips its step.
         start_command: the shell command of the service `web`.
         output_folder: the folder to serve as a static site.
-        system_packages: Debian packages for the image that runs these commands.
+        system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
-        ignore_env_file: whether deploys ignore the project's ``.env``, also beside a compose file.
-        secrets: the variables that the install and build steps get as build secrets.
+        ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
+        secrets: the variables to pass to the install and build steps as build secrets.
     """
 
     build_method: Method | None = None
@@ -58,7 +59,7 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def digest(self) -> str:
-        """A digest by which a generated file records its settings; "" for the defaults."""
+        """A digest of the settings, which generated files record. It is "" for the default settings."""
         return "" if self == StackBuild() else hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:16]
 
     def list_differences(self, other: StackBuild) -> list[str]:
@@ -66,7 +67,7 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return [name for name in self.__struct_fields__ if getattr(self, name) != getattr(other, name)]
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         for field in _COMMANDS:
             command = getattr(self, field) or ""
             if len(command) > _MAX_COMMAND_CHARS or "\0" in command:

@@ -1,4 +1,4 @@
-"""What the last deploy of a stack has replaced, so that the whole stack can return to it."""
+"""Rollback checkpoints: the objects that a stack's last deploy replaced, kept so that it can be undone."""
 
 from __future__ import annotations
 
@@ -13,17 +13,18 @@ from consensus.model.stack_rendering import Rendering
 
 
 class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The objects that a deploy has changed, by their bare names, as they were before; None for those that it created.
+    """The previous versions of the objects that a deploy changed.
 
-    Specs have names for keys, as users write them, and keep their digests of images and versions of secrets.
+    Objects are keyed by their name without the namespace. The value is None for an object that the deploy created.
+    Specs refer to other objects by name, as users write them, and keep their image digests and secret versions.
 
     Attributes:
-        down: the apps among them that had no serving replica, and were not just restarting.
-        completed: the stack's one-shots that had succeeded. A return to them does not run them again.
-        stopped: the apps that a user had stopped, with the replica counts that a start would have given them.
-        files_version: the version of the secret with the stack's compose files; 0 if there was none.
-        settings_version: likewise, of the secret with its settings.
-        rendering: of the whole stack at that time; None if it had none.
+        down: the changed apps that had no serving replica and were not merely restarting.
+        completed: the stack's one-shot services that had succeeded. A rollback does not run them again.
+        stopped: the apps that a user had stopped, with the replica counts that starting them would have restored.
+        files_version: the version of the secret that holds the stack's compose files; 0 if there was none.
+        settings_version: the same for the secret that holds the stack's settings.
+        rendering: the whole stack's source and rendered specs at that time; None if it had none.
     """
 
     apps: dict[str, AppSpec | None] = field(default_factory=dict)
@@ -37,36 +38,36 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rendering: Rendering | None = None
 
     def has_broken(self, failed: Iterable[str]) -> bool:
-        """Return whether the deploy has changed one of the `failed` apps and jobs, which was not down before."""
+        """Return whether the deploy changed any of the `failed` apps or jobs that was not already down."""
         return any((name in self.apps or name in self.jobs) and name not in self.down for name in failed)
 
 
 class ComingPorts(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The TCP ports of an app's containers to which routes, and ports of the nodes, will lead after the deploy."""
+    """The container TCP ports of an app that will be targets of routes and published ports after the deploy."""
 
     routed: list[int] = field(default_factory=list)
     published: list[int] = field(default_factory=list)
 
 
 class FailedDeploy(Struct, frozen=True, kw_only=True):
-    """A deploy that was taken back. `names` are the bare ones of the apps and jobs that failed."""
+    """A deploy that was rolled back. `names` lists the failed apps and jobs, without their namespace."""
 
     names: list[str]
     began_at_s: float
 
 
 class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The way back from the last deploy of a stack. It ends with the stack's last app.
+    """The rollback target for a stack's last deploy. It is deleted with the stack's last app.
 
     Attributes:
-        id: names the deploy, so that its failure does not take back a later one.
-        is_of_run: whether runs of the stack's pipeline made it. They add to it until one succeeds, which deletes it, so
-            that it leads to the last good commit.
-        is_open: whether the deploy has left changes for its last stage.
-        earlier: `before` of the deploy before, which counts again when this deploy has failed and was taken back.
-        coming_ports: by bare name, for the apps that take over a domain or a port once they are healthy. Their replicas
-            must listen there before.
-        failure: the later deploy that has failed, until the next one.
+        id: identifies the deploy, so that its failure cannot roll back a later deploy.
+        is_of_run: whether runs of the stack's pipeline created the checkpoint. Runs extend it until one succeeds and
+            deletes it, so it always leads back to the last good commit.
+        is_open: whether the deploy has deferred changes to its last stage.
+        earlier: the previous deploy's `before`, which becomes current again if this deploy fails and is rolled back.
+        coming_ports: the ports of each app that takes over a domain or published port once it is healthy. Its replicas
+            must be listening on these ports before the switch.
+        failure: a later deploy that failed, kept until the next deploy.
     """
 
     stack: str
@@ -80,5 +81,5 @@ class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_spent(self) -> bool:
-        """Whether it only remembers a failure, and has no deploy to take back."""
+        """Whether the checkpoint only records a failure, and has no deploy left to roll back."""
         return self.before == ReplacedObjects()

@@ -1,7 +1,8 @@
-"""What a recovery point holds besides the data of volumes: all that users have declared in one namespace.
+"""The configuration stored in a stack backup: everything that users declared in one namespace.
 
-Names are bare, as users write them, so the contents fit into any cluster. Values are in plain text: the repository
-encrypts them, and the replicated state only has `SealedContents`.
+Volume data is stored separately. Names have no namespace prefix, so the contents can be restored into any cluster.
+Secret values are in plaintext here: the backup repository encrypts them, and the replicated state holds only
+`SealedContents`.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class SavedVersion(Struct, frozen=True):
 
 
 class SavedData(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A secret or a config file. `versions`: those that specs use, and last the newest one."""
+    """A backed-up secret or config file. `versions` holds the versions that specs use, with the newest last."""
 
     versions: tuple[SavedVersion, ...]
     description: str = ""
@@ -57,28 +58,30 @@ class SavedData(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The objects of a namespace, by name.
+    """The objects of one namespace in a backup, keyed by name.
 
     Attributes:
-        tenant: that of the namespace. Another tenant that gets its name later must not restore it.
-        apps: with their domains, image digests, and versions of secrets and config files.
-        volumes: without snapshots. `node_id` is where the data was.
-        mount_options: by volume, those that contain a password.
-        secrets: including the stack's compose files and variables, and Helm releases.
-        certificates: the uploaded ones.
-        services: those that a user has created or configured.
-        images: those that only the cluster holds, including project folders, with the versions in use.
+        tenant: the namespace's tenant. Another tenant that later gets the same namespace name must not restore the
+            backup.
+        apps: the app specs, including their domains, image digests, and versions of secrets and config files.
+        volumes: the volumes, without snapshots. `node_id` is the node that held the data.
+        mount_options: the mount options that contain a password, by volume.
+        secrets: includes the stack's compose files and variables, and Helm releases.
+        certificates: only uploaded certificates.
+        services: the services that a user created or configured.
+        images: the images that exist only in the cluster, including project folders, with the versions in use.
         anonymous_volumes: by app and `slot_key`.
         databases: by app.
-        stopped: by stopped app, the number of replicas that a start brings back.
-        finished: the apps outside of stacks that had run to their end.
-        paused: the jobs that starting the stack resumes.
-        confined, guarded: the apps and jobs, and the volumes, with these restrictions. An admin's restore keeps them.
+        stopped: for each stopped app, the number of replicas that starting it restores.
+        finished: the apps outside of stacks that had run to completion.
+        paused: the jobs that resume when the stack is started.
+        confined, guarded: the confined apps and jobs, and the guarded volumes. These restrictions are kept even if an
+            admin does the restore.
         pages: by app and domain.
-        omitted: what the namespace had besides, as text for a warning.
+        omitted: descriptions of anything else in the namespace, for a warning.
         deploy: the stack's current deploy; None in recovery points of version 0.6.0.
-        completed: the one-shots that a restore does not run, because the data may be newer than they are.
-        interrupted: the migrations that had begun to change the data, and had not succeeded.
+        completed: the one-shot services that a restore does not run, because the data may be newer than they are.
+        interrupted: the migrations that had started to change the data but had not succeeded.
         rendering: the stack's source and rendered specs; None in recovery points of versions before 0.8.0.
     """
 
@@ -125,7 +128,10 @@ _CONFIDENTIAL = ("mount_options", "secrets", "configs", "certificates")
 
 
 class SealedContents(Struct, frozen=True):
-    """`objects` lacks the confidential fields, which `values_sealed` has under the member key."""
+    """A `StackContents` with its confidential fields encrypted, as stored in the replicated state.
+
+    `objects` omits those fields. `values_sealed` holds them, encrypted with the cluster's member key.
+    """
 
     objects: StackContents
     values_sealed: bytes
@@ -136,7 +142,7 @@ def encode_contents(contents: StackContents) -> bytes:
 
 
 def decode_contents(data: bytes) -> StackContents:
-    """Raises msgspec.DecodeError."""
+    """Decode the JSON written by `encode_contents`. Raises msgspec.DecodeError."""
     return msgspec.json.decode(data, type=StackContents)
 
 

@@ -1,4 +1,4 @@
-"""The deploys of stacks. Each step is replicated, so any leader can finish a deploy or roll it back."""
+"""The state of stack deploys. Every step is replicated, so any leader can finish or roll back a deploy."""
 
 from __future__ import annotations
 
@@ -13,26 +13,30 @@ from consensus.model.ownership import AuthorRights, Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 
 KEPT_DEPLOYS = 10
-"""A stack keeps this many of its newest deploys, and of its newest successful deploys of code."""
+"""A stack keeps this many of its newest deploys, and also this many of its newest successful code deploys."""
 POINT_FREEZE_S = 2.0
-"""How long nodes keep writers frozen for a `DeployPoint`. One that is closed within this time is of one instant."""
-DeployMode = Literal["atomic", "immediate", "staged"]
-"""Who applies the deferred changes: the cluster, nobody because there are none, or the client's `stage: last`.
+"""How long nodes keep writers frozen for a `DeployPoint`.
 
-Only an atomic deploy is rolled back automatically.
+If the point is completed within this time, all its snapshots are from the same instant.
+"""
+DeployMode = Literal["atomic", "immediate", "staged"]
+"""How a deploy's deferred changes are applied.
+
+With `atomic`, the cluster applies them. With `immediate`, there are none. With `staged`, the client applies them by
+sending `stage: last`. Only an atomic deploy is rolled back automatically.
 """
 HistoryPosition = tuple[int, int]
-"""Of an entry in a stack's history: the newest deploy at that time, and a count of the other entries since."""
+"""An entry's position in a stack's history: (the newest deploy at that time, a count of other entries since)."""
 SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
 
 
 class StackDeployStatus(enum.StrEnum):
-    """The stage of a deploy, or its result.
+    """The current stage or final result of a deploy.
 
-    `queued`: it waits for a migration, a restore, the rollouts of an earlier deploy, or the data of an adopted project.
-    `applying`: services are created and updated. `finishing`: old services are deleted, and their ports and domains
-    move. `succeeded`: the migrations have exited with 0, and the services serve. `rolled_back`: the previous version
-    serves. `failed`: there was nothing to roll back, or the rollback failed too.
+    `queued`: waiting for a migration, a restore, the rollouts of an earlier deploy, or the data of an adopted project.
+    `applying`: services are being created and updated. `finishing`: old services are being deleted, and their ports and
+    domains reassigned. `succeeded`: the migrations have exited with 0, and the services are serving. `rolled_back`: the
+    previous version is serving. `failed`: there was nothing to roll back to, or the rollback also failed.
     """
 
     QUEUED = "queued"
@@ -50,12 +54,13 @@ class StackDeployStatus(enum.StrEnum):
 
 
 class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Where the deployed version comes from.
+    """The origin of the deployed version.
 
     Attributes:
-        pipeline: with `run_id`, the key of the pipeline whose run has submitted the deploy.
-        restores: the number of the deploy that a rollback restores; 0 for the state before the last one.
-        settings: for a change of settings, their names. The other fields are then those of the code that runs.
+        pipeline: the key of the pipeline that submitted the deploy. `run_id` identifies the run.
+        restores: the number of the deploy that a rollback restores; 0 for the state before the last deploy.
+        settings: for a settings change, the names of the changed settings. The other fields then describe the code that
+            is running.
     """
 
     kind: SourceKind = "files"
@@ -68,7 +73,10 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class SavedDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The deploy of a recovery point. Its time tells it from others with that number, as of a deleted stack."""
+    """A reference to the deploy that was current at a recovery point.
+
+    The creation time distinguishes it from other deploys with the same number, such as those of a deleted stack.
+    """
 
     number: int = 0
     created_at_s: float = 0.0
@@ -76,7 +84,10 @@ class SavedDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class MigrationStatus(enum.StrEnum):
-    """`pending`: it has not started. `unknown`: it was stopped before its end, or its node is lost."""
+    """The status of a deploy's data migration.
+
+    `pending`: it has not started. `unknown`: it was stopped before it finished, or its node is lost.
+    """
 
     PENDING = "pending"
     RUNNING = "running"
@@ -86,14 +97,18 @@ class MigrationStatus(enum.StrEnum):
 
 
 class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A deploy's migration. `revision` is its app's or job's; 0 while it is queued, and once it is settled."""
+    """The progress of one of a deploy's data migrations.
+
+    `revision` is the revision of the migration's app or job. It is 0 while the migration is queued, and again once its
+    result is final.
+    """
 
     status: MigrationStatus = MigrationStatus.PENDING
     revision: int = 0
 
 
 class DeployAuthor(Struct, frozen=True, kw_only=True):
-    """Who submitted a deploy. `rights` are those of the request, which the later steps never exceed."""
+    """The user who submitted a deploy. `rights` is the request's permission level, which later steps never exceed."""
 
     person: Person
     username: str
@@ -101,12 +116,12 @@ class DeployAuthor(Struct, frozen=True, kw_only=True):
 
 
 class ObjectChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a deploy does with one object.
+    """The change that a deploy makes to one object.
 
     Attributes:
-        name: without the namespace.
+        name: the object's name without the namespace.
         change: create, update, start, restart, run, delete or none.
-        is_deferred: whether all or part of it waits until the services are healthy.
+        is_deferred: whether all or part of the change waits until the services are healthy.
         fields: the names of the changed fields of an app or job.
     """
 
@@ -120,14 +135,17 @@ class ObjectChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def runs_new_code(self) -> bool:
-        """Whether its new containers may migrate data. An unchanged app may continue an earlier deploy's rollout."""
+        """Whether the change starts new containers, which might migrate data.
+
+        This includes an unchanged app that continues an earlier deploy's rollout.
+        """
         if self.kind not in ("app", "job") or self.fields == ("replicas",):
             return False
         return self.change in ("create", "update", "restart") or bool(self.deployment_id)
 
 
 class DeployFailure(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An app or job that made a deploy fail. The rollback may delete it, so the last log lines are kept here."""
+    """An app or job that made a deploy fail. Its last log lines are kept here, as the rollback may delete it."""
 
     name: str
     message: str
@@ -136,16 +154,16 @@ class DeployFailure(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DeployPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The local recovery point of a deploy: snapshots of the stack's pooled volumes, and the code that fits them.
+    """A local recovery point taken during a deploy: snapshots of the pooled volumes, and the matching specs.
 
-    The deploy's first new container requests it, and none starts until it is closed. So it has the writes that were
-    made while images were pulled and old replicas stopped.
+    The deploy's first new container requests the point, and no new container starts until the point is closed. The
+    snapshots therefore include the writes made while images were pulled and old replicas were stopping.
 
     Attributes:
-        replaced: the objects that differed from the deploy's before it; None for those that it creates.
-        deploy: the one that was current before it; None below feature level 7.
-        snapshots: the key of each volume's snapshot, by the volume's key. Retention may have deleted it since.
-        missing: why a volume has no snapshot, by its key.
+        replaced: the previous versions of the objects that the deploy changes; None for objects that it creates.
+        deploy: the deploy that was current before; None below feature level 7.
+        snapshots: maps volume keys to snapshot keys. Retention may have deleted a snapshot since.
+        missing: maps the key of each volume without a snapshot to the reason.
     """
 
     replaced: ReplacedObjects
@@ -161,29 +179,31 @@ class DeployPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A deploy of a stack. Only the newest one of a stack can be open.
+    """One deploy of a stack. Only a stack's newest deploy can be in progress.
 
     Attributes:
-        version: counts the changes of this row. A decision that was made for an older version is refused.
+        version: incremented on every change to this row. A decision based on an older version is refused.
         checkpoint: the id of the `StackCheckpoint` that holds the rollback target; "" if there is none.
-        fingerprint: of a staged request, by which its last stage is recognised.
-        timeout_s: how long the author is prepared to wait. No default deadline is shorter.
-        step_at_s: when the present stage began.
-        objects: all members of the stack as this deploy wants them, with their digests and secret versions.
-        unsized: the apps whose number of replicas the deploy leaves open.
-        down: the apps that did not serve before, and so need not serve after a rollback.
-        scaled: the apps that a user has scaled or stopped meanwhile. They keep their number of replicas.
-        overridden: the apps and jobs that a user has updated or deleted meanwhile. They are left alone.
+        fingerprint: the fingerprint of a staged request, used to recognise its last stage.
+        timeout_s: how long the author is prepared to wait. Default deadlines are extended to at least this.
+        step_at_s: when the current stage began.
+        objects: the desired state of all the stack's objects, with their digests and secret versions.
+        unsized: the apps whose replica count the deploy does not specify.
+        down: the apps that were not serving before the deploy, and so need not serve after a rollback.
+        scaled: the apps that a user scaled or stopped during the deploy. They keep their replica count.
+        overridden: the apps and jobs that a user updated or deleted during the deploy. They are left alone.
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.
-        continues: the deploy that left the last working version, if the stack has had none since; else 0.
-        follows_restore: the restore that was open when the deploy was queued, and so does not supersede it; else 0.
-        point: None if the deploy changes no code, or the stack has no pooled data.
-        adoption: of the compose project that the deploy takes over. A failed one is kept until the next deploy.
-        migrations: by bare name. Their results do not count as changes for `version`.
-        previous_settings: the version of the settings that this deploy has changed; None if it has changed none.
-        replaces: the deploy that was current before it, also through a restore; 0 if that is not in this stack's
-            history. None until it succeeds, for a first deploy, and below feature level 8.
+        continues: the deploy that moved away from the last working version, if the stack has had no working version
+            since; otherwise 0.
+        follows_restore: the restore that was in progress when the deploy was queued, and which therefore does not
+            supersede it; otherwise 0.
+        point: the local recovery point; None if the deploy changes no code or the stack has no pooled volumes.
+        adoption: the state of taking over an existing compose project. A failed adoption is kept until the next deploy.
+        migrations: the data migrations, by name. Their results do not increment `version`.
+        previous_settings: the settings version from before this deploy changed the settings; None if it changed none.
+        replaces: the deploy that was current before this one, possibly through a restore; 0 if that deploy is not in
+            this stack's history. None until this deploy succeeds, for a first deploy, and below feature level 8.
     """
 
     stack: str
@@ -232,12 +252,12 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def has_deferred_changes(self) -> bool:
-        """Whether it has yet to delete old services, or to move their ports and domains."""
+        """Whether the deploy has yet to delete old services or reassign their ports and domains."""
         return self.status is StackDeployStatus.APPLYING and any(each.is_deferred for each in self.changes)
 
     @property
     def is_queued_rollback(self) -> bool:
-        """Whether it is a `stack rollback` that waits for a migration or a restore."""
+        """Whether this is a `stack rollback` that is waiting for a migration or a restore."""
         return self.status is StackDeployStatus.QUEUED and self.source.kind == "rollback" and self.mode == "immediate"
 
     @property

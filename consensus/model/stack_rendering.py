@@ -1,7 +1,7 @@
-"""What a stack's services are rendered from, and what the render has given each of them.
+"""The stored inputs and outputs of rendering a stack: its source, and the resulting service specs.
 
-Every deploy computes ``render(source, settings)``. The source and the result are stored, so that nothing has to be
-recovered from the running specs: a service's manual changes are its difference from the stored result.
+Every deploy computes ``render(source, settings)``. Both the source and the result are stored, so nothing has to be
+inferred from the running specs. A service's manual changes are its differences from the stored result.
 """
 
 from __future__ import annotations
@@ -15,23 +15,27 @@ from consensus.model.job import JobSpec
 from consensus.model.volume_group import PolicyRequest
 
 BuildMethod = Literal["", "compose", "dockerfile", "kubernetes", "helm"]
-"""How a stack's files become services. Empty if it is unknown, or if the stack has only added services."""
+"""The file format from which a stack's services are built. Empty if unknown, or if the stack has only services added
+through settings.
+"""
 
 
 class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The services that a deploy of files has described, before the stack's settings.
+    """The services as described by a stack's deployed files, before the stack's settings are applied.
 
     Attributes:
-        commit, template: where the files came from, if from git or the catalogue.
-        apps, jobs: by bare name, with their image digests.
-        unsized: the apps whose replica count the files leave open.
-        secrets, configs: by bare name, the versions that have the files' contents; 0 if no service has that version.
-        volume_policies: by bare name, what the files ask of their volumes.
-        variables: the stack variables with which the files were read. Secret ones are references.
-        revealed: the values of the secret variables that the specs show, in fields that cannot have a reference.
-        frozen: the references that replace values which were found by their text. They never follow a variable.
-        deferred: further variables that have changed since, and that only a new deploy of the files can apply.
-        has_files: whether the stack's stored files belong to this source, so that they can be read again.
+        commit, template: the origin of the files, if they came from git or the template catalogue.
+        apps, jobs: the specs by name, with their image digests.
+        unsized: the apps whose replica count the files do not specify.
+        secrets, configs: by name, the version that holds the contents given in the files; 0 if no service uses that
+            version.
+        volume_policies: the volume policies that the files request, by volume name.
+        variables: the stack variables that were used to read the files. Secret variables appear as references.
+        revealed: the values of secret variables that appear in the specs, in fields that do not support references.
+        frozen: the references that replaced values found by text search. They are never updated when a variable
+            changes.
+        deferred: other variables that have since changed, and take effect only when the files are deployed again.
+        has_files: whether the stack's stored files match this source, so that they can be read again.
     """
 
     method: BuildMethod = ""
@@ -51,15 +55,15 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Unapplied(Struct, frozen=True, kw_only=True, omit_defaults=True, order=True):
-    """Something that a user has asked for, and that the running services lack.
+    """A change that a user requested but that is not in effect in the running services.
 
     Attributes:
-        kind: `domain` is a saved domain that nothing serves, because its service is gone. `variable` is a stack
-            variable that takes effect only with the next deploy of the files. `update` is a service whose rollout has
-            failed. `setting` was kept when its deploy was replaced by a rollback. `service` is a worker or cron job
-            whose parent is gone. `volume` is a saved mount that nothing has, because its service is gone.
-        service: empty for a setting of the whole stack.
-        name: the domain, the variable, the setting, the parent or the volume; for an update, its changed fields.
+        kind: `domain` is a saved domain whose service no longer exists. `variable` is a stack variable that takes
+            effect only with the next deploy of the files. `update` is a service whose rollout failed. `setting` is a
+            setting that was kept when its deploy was replaced by a rollback. `service` is a worker or cron job whose
+            parent no longer exists. `volume` is a saved mount whose service no longer exists.
+        service: the affected service; empty for a setting of the whole stack.
+        name: the domain, variable, setting, parent or volume; for an update, the changed fields.
     """
 
     kind: Literal["domain", "variable", "update", "setting", "service", "volume"]
@@ -68,11 +72,11 @@ class Unapplied(Struct, frozen=True, kw_only=True, omit_defaults=True, order=Tru
 
 
 class Rendering(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A stack's source, and what was rendered from it.
+    """A stack's source, together with the specs that were rendered from it.
 
     Attributes:
-        apps, jobs: by bare name, without manual changes.
-        unsized: the apps whose replica count neither the files nor the settings decide.
+        apps, jobs: the rendered specs by name, without manual changes.
+        unsized: the apps whose replica count neither the files nor the settings specify.
         obsolete: the services that the deploy has yet to delete in its last stage.
     """
 
@@ -85,7 +89,7 @@ class Rendering(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RenderedUpdate(Struct, frozen=True):
-    """The rendered spec that a running deployment brings to an app. It counts as applied once that has completed."""
+    """The rendered spec that an app's rollout is deploying. It counts as applied once the rollout completes."""
 
     deployment_id: str
     spec: AppSpec

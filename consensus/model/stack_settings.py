@@ -1,7 +1,7 @@
-"""What users have set for a stack outside of its files. Every deploy merges it into them.
+"""Stack settings: overrides that users set outside a stack's files, and that every deploy merges in.
 
-The settings are one secret of the stack's namespace, so they are encrypted, versioned, backed up, and limited to their
-author's permissions. A deploy names the version that it used in `ReplacedObjects.settings_version`.
+The settings are stored as a single secret in the stack's namespace, so they are encrypted, versioned, backed up, and
+limited to their author's permissions. A deploy records the version that it used in `ReplacedObjects.settings_version`.
 """
 
 from __future__ import annotations
@@ -29,11 +29,14 @@ _NO_BUILD = StackBuild()
 
 
 class Variable(Struct, frozen=True, omit_defaults=True):
-    """A value, a secret value, or the name of a `secret` of the stack. That secret's `value` is not stored here.
+    """The value of a variable: plain text, a secret value, or a reference to the stack's secret `secret`.
+
+    For a reference, `value` is not stored here.
 
     Attributes:
-        expands: whether each render fills the ``${NAME}`` in `value`.
-        overrides_database: whether the clients of an added database get this stack variable instead of its URL.
+        expands: whether ``${NAME}`` in `value` is substituted on each render.
+        overrides_database: whether the clients of an added database get this stack variable instead of the database's
+            URL.
     """
 
     value: str
@@ -44,7 +47,7 @@ class Variable(Struct, frozen=True, omit_defaults=True):
 
 
 class GitVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The stack variables as the three fields of `PipelineStack` show them."""
+    """The stack variables, in the form of the three corresponding fields of `PipelineStack`."""
 
     variables: dict[str, str] = {}
     secret_variables: dict[str, str] = {}
@@ -52,14 +55,20 @@ class GitVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class GitImport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The `fields` that a pipeline had while `version` was the newest of the settings in the format of 0.7.0."""
+    """The variables that a git stack's pipeline held when its settings were still in the 0.7.0 format.
+
+    `version` is the newest settings version in that format.
+    """
 
     fields: GitVariables
     version: int
 
 
 class AddedDatabase(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`services` get the connection URL as `variable`. None means all but database servers, including later ones."""
+    """A database that was added through settings. `services` receive its connection URL in `variable`.
+
+    If `services` is None, all current and future services receive it, except database servers.
+    """
 
     engine: Engine
     variable: str
@@ -70,10 +79,10 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The settings of one service.
 
     Attributes:
-        resources: fields of `Resources`.
-        spec: set if the service was added with a spec of its own.
+        resources: overrides for the fields of `Resources`.
+        spec: set if the service was added through settings with its own spec.
         extends: the service from which an added worker or cron job derives.
-        patch: the other fields of the spec, and what is removed from the source's spec.
+        patch: overrides for the other spec fields, and removals from the source's spec.
     """
 
     variables: dict[str, Variable] = {}
@@ -94,7 +103,7 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return any(each.path == ("schedule",) and each.value for each in self.patch)
 
     def list_fields(self) -> list[FieldValue]:
-        """Return all settings of fields as entries of a patch. Variables keep their type, because some are secret."""
+        """Return all field overrides as patch entries. Variables remain `Variable` objects, as some are secret."""
         return [
             *(FieldValue(("env", name), each) for name, each in self.variables.items()),
             *(FieldValue(("routes", identify_route(route)), route) for route in self.routes),
@@ -105,10 +114,10 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a service has got for an added database, and what it had as `variable` before.
+    """Records how a service was connected to an added database, and the previous value of `variable`.
 
     Attributes:
-        adds_dependency: false if it had the database in `depends_on` already, or cannot wait for it.
+        adds_dependency: false if the service already had the database in `depends_on`, or cannot wait for it.
     """
 
     variable: str
@@ -119,13 +128,13 @@ class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The values in a service's files that its settings replace.
+    """The original values from a service's files that its settings override.
 
     Attributes:
-        secrets, configs: the mounts that set one of the replaced variables.
-        routes: those that settings replace, or to which they add a guard.
-        added_ports: the container ports that only the routes of the settings need.
-        connections: by database.
+        secrets, configs: the mounts that set an overridden variable.
+        routes: the routes that settings replace or add access control to.
+        added_ports: the container ports that are needed only for routes from the settings.
+        connections: by database name.
     """
 
     env: dict[str, str] = {}
@@ -142,16 +151,18 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The settings of a stack.
 
     Attributes:
-        variables: fill ``${NAME}`` in the files, and stand in for ``.env``.
-        variables_secret: the name of a secret with further variables, which `variables` override.
-        shared_variables: those of `variables_secret`. They are not stored.
-        unreadable: the errors in reading the named secrets, by the path of their field. They are not stored.
-        has_all_variables: false in the format of 0.7.0, which left some variables of a git stack in its pipeline.
-        git_import: completes the stored versions in that format.
-        hidden: by service. Each render computes it. It is stored only for version 0.7.0, and to import its deploys.
-        first_git_variables: those of a git stack when it got its first settings. Earlier deploys name no version.
-        retained_images: those of removed databases, whose data may need them again.
-        build: for a project without a compose file. Builds read these settings, and renders do not.
+        variables: substituted for ``${NAME}`` in the files, and used in place of ``.env``.
+        variables_secret: the name of a secret with additional variables, which `variables` override.
+        shared_variables: the variables read from `variables_secret`. Not stored.
+        unreadable: the errors from reading the referenced secrets, by field path. Not stored.
+        has_all_variables: false in the 0.7.0 format, which kept some of a git stack's variables in its pipeline.
+        git_import: the missing variables for versions stored in that format.
+        hidden: the overridden file values by service, computed on each render. Stored only for version 0.7.0 and to
+            import its deploys.
+        first_git_variables: a git stack's variables at the time it first got settings. Earlier deploys refer to no
+            settings version.
+        retained_images: the images of removed databases, which their data may need again.
+        build: the build settings for a project without a compose file. Builds read them, but renders do not.
     """
 
     variables: dict[str, Variable] = {}
@@ -186,7 +197,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def secret_variables(self) -> list[tuple[str, str]]:
-        """The names and values that no response may show, including those that another variable overrides."""
+        """The (name, value) pairs that no API response may reveal, including overridden variables."""
         own = [(name, each.value) for name, each in self.variables.items() if each.is_secret]
         # The first value for a name gets its reference.
         shared = sorted(self.shared_variables.items(), key=lambda each: each[0] in self.variables)
@@ -198,30 +209,33 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def file_variables(self) -> dict[str, str]:
-        """The variables as the files get them: secret ones as references, unless they are too short to be hidden."""
+        """The variables to substitute in the files.
+
+        Secret variables are given as references, unless they are too short to hide.
+        """
         known = self.unexpanded_variables
         return known | {name: expand_names(each.value, known) for name, each in self.variables.items() if each.expands}
 
     @property
     def unexpanded_variables(self) -> dict[str, str]:
-        """Those of `file_variables` that an expanded stack variable can name."""
+        """The subset of `file_variables` that other stack variables can refer to with ``${NAME}``."""
         references = {(name, value): key for key, name, value in list_references(self.secret_variables)}
 
         def write(name: str, each: Variable) -> str:
             if f"secret_variables.{name}" in self.unreadable:
-                # A deploy that uses the variable is refused, and does not get an empty value.
+                # This makes a deploy that uses the variable fail, rather than get an empty value.
                 return f"$({PREFIX}{name})"
             # A port must be a number, and the spec shows it anyway.
             key = references.get((name, each.value)) if each.is_secret and name != "PORT" else None
             return each.value if key is None else f"$({key})"
 
-        # The key for encrypted files is never a variable of these files.
+        # The decryption key for encrypted files must never be substituted into the files.
         own = ((name, each) for name, each in self.all_variables.items() if name != "SOPS_AGE_KEY")
         return self.database_variables | {name: write(name, each) for name, each in own if not each.expands}
 
     @property
     def build_secrets(self) -> dict[str, str]:
-        """The values of the build secrets that have one, as the services get them. Secret parts are references."""
+        """The values of the build secrets that are set, as services receive them. Secret parts are references."""
         known = self.file_variables
 
         def find(name: str) -> str | None:
@@ -232,7 +246,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def git_secret_values(self) -> dict[str, str]:
-        """The values of the variables that come from named secrets. Deploys from git read the files with them."""
+        """The values of the variables that come from referenced secrets. Git deploys read the files with them."""
         return {
             name: each.value
             for name, each in self.all_variables.items()
@@ -292,12 +306,12 @@ _NO_SETTINGS = ServiceSettings()
 
 
 def encode_settings(settings: StackSettings) -> bytes:
-    """Return the stored form, which has the names of other secrets, but not their values."""
+    """Encode the settings for storage. Referenced secrets are stored by name, without their values."""
     variables = {name: replace(each, value="") if each.secret else each for name, each in settings.variables.items()}
     stored = replace(settings.compact(), variables=variables, shared_variables={}, unreadable={})
     return msgspec.json.encode(stored, order="deterministic")
 
 
 def decode_settings(data: bytes) -> StackSettings:
-    """Raises msgspec.DecodeError."""
+    """Decode the JSON written by `encode_settings`. Raises msgspec.DecodeError."""
     return msgspec.json.decode(data, type=StackSettings)

@@ -1,4 +1,7 @@
-"""What a stack should be. Restarts, rollbacks, backups and restores read this row instead of inferring it."""
+"""The desired state of a stack.
+
+Restarts, rollbacks, backups and restores read this row instead of inferring the state from other objects.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +14,16 @@ from consensus.model.stack_rendering import RenderedUpdate, Rendering
 
 
 class CurrentDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The version that a stack runs, apart from manual changes and an open deploy.
+    """The version that a stack is running, ignoring manual changes and any deploy in progress.
 
-    It is a copy, because a restore can install a deploy that was pruned, or that another stack or cluster has made.
+    This is a copy of the deploy's data, because a restore can install a deploy that has been pruned, or that belongs to
+    another stack or cluster.
 
     Attributes:
-        number: the deploy's number in this stack's history; 0 if it has none there.
-        restore: the number of the restore that installed it; 0 if the deploy itself did.
-        objects: all members of the stack, with their digests and secret versions. After a restore, they include the
-            manual changes that the recovery point had.
+        number: the deploy's number in this stack's history; 0 if it is not in that history.
+        restore: the number of the restore that installed this version; 0 if the deploy itself did.
+        objects: all of the stack's objects, with their digests and secret versions. After a restore, they include the
+            manual changes that the recovery point contained.
     """
 
     number: int = 0
@@ -34,19 +38,23 @@ class CurrentDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One row per stack, from its first settings or deploy until it is deleted. Apps have their bare names.
+    """A stack's stored state, which exists from its first settings or deploy until it is deleted.
+
+    Apps are keyed by their name without the namespace.
 
     Attributes:
-        current: None until a deploy has succeeded. Only the state machine sets it, in the entry that decides a result.
-        baseline: the members with their manual changes, as they were before an open or failed deploy; else None.
-        started: during such a deploy, the revision of each service that was already past its migrations. Its replicas
-            do not wait for newer ones.
-        completed: the revision of each one-shot that has succeeded, even if its container is gone or runs again.
+        current: None until a deploy has succeeded. Only the state machine sets it, in the log entry that decides a
+            result.
+        baseline: the stack's objects, including manual changes, from before a running or failed deploy; otherwise None.
+        started: during such a deploy, the revision of each service whose migrations had already finished. Its replicas
+            do not wait for newer migrations.
+        completed: the revision of each one-shot service that has succeeded, even if its container is gone or is running
+            again.
         rendering: the newest source that no rollback or restore has replaced, and the rendered spec that each service
             has received. None until the stack is deployed at feature level 8.
-        updates: the rendered specs of the running rollouts.
-        rendered_settings: the version of the settings when `rendering` was stored.
-        adopted: the compose project that the stack has replaced.
+        updates: the rendered specs of the rollouts in progress.
+        rendered_settings: the settings version at the time `rendering` was stored.
+        adopted: the compose project that the stack took over.
     """
 
     stack: str

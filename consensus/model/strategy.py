@@ -1,4 +1,6 @@
-"""Update strategies: how an app changes from one revision to the next. Fields that the user leaves out stay out.
+"""Update strategies, which define how an app is rolled out from one revision to the next.
+
+Fields that the user omits stay unset in the stored spec.
 
 All strategies have `min_healthy` (how long a replica must serve before it counts), `progress_deadline` (how long a
 deployment may make no progress before it fails), `max_failure_ratio`, `on_failure` and `hooks`.
@@ -20,20 +22,22 @@ from consensus.model.image import Architectures, Digest, digest_problems
 from consensus.model.quantity import Duration, duration_problems, duration_s
 
 Amount = int | str
-"""A number of replicas, or percents such as ``25%``."""
+"""A number of replicas, or a percentage such as ``25%``."""
 Percent = Annotated[int, Meta(ge=1, le=100)]
 OnFailure = Literal["pause", "continue", "rollback"]
 
 _AMOUNT = re.compile(r"(?P<number>[0-9]{1,9})(?P<percents>%?)")
 UNCHECKED_MIN_HEALTHY_S = 0.5
-"""The default for apps without a health check: long enough to notice a command that ends at once."""
+"""The default `min_healthy` for apps without a health check: long enough to detect a command that exits immediately."""
 
 
 def amount(value: Amount, of: int, *, up: bool) -> int:
-    """The number of replicas that `value` means for an app of `of` replicas. Percents are rounded `up` or down.
+    """Convert a count or percentage to a number of replicas, out of a total of `of`.
+
+    Percentages are rounded up if `up` is true, and down otherwise.
 
     Raises:
-        ValueError: `value` is neither a number nor percents.
+        ValueError: `value` is neither a number nor a percentage.
     """
     match = _AMOUNT.fullmatch(str(value).strip())
     if match is None or (match["percents"] and int(match["number"]) > 100):
@@ -65,19 +69,22 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     hooks: Hooks | None = None
 
     def min_healthy_s(self, *, checked: bool) -> float:
-        """`checked`: whether the app has a health check. Then a healthy replica counts at once by default."""
+        """Return how long a new replica must serve before it counts as healthy.
+
+        `checked` is whether the app has a health check. If so, a healthy replica counts immediately by default.
+        """
         if self.min_healthy is None:
             return 0.0 if checked else UNCHECKED_MIN_HEALTHY_S
         return duration_s(self.min_healthy)
 
     @property
     def progress_deadline_s(self) -> float:
-        """By default 10 minutes, as in Kubernetes."""
+        """The progress deadline in seconds; by default 10 minutes, as in Kubernetes."""
         return 600.0 if self.progress_deadline is None else duration_s(self.progress_deadline)
 
     @property
     def has_own_deadline(self) -> bool:
-        """Whether the user has chosen `progress_deadline_s`. The default does not cut a longer `start_period` short."""
+        """Whether the user set the progress deadline. The default deadline never cuts a longer `start_period` short."""
         return self.progress_deadline is not None
 
     @property
@@ -86,12 +93,12 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def side_by_side(self) -> str:
-        """The field and value that make old and new replicas run at the same time; "" if none does."""
+        """The setting that makes old and new replicas run at the same time, as ``field: value``, or "" if none."""
         return ""
 
     @property
     def hold_s(self) -> float:
-        """The pause between a complete step and the next one."""
+        """The pause between the completion of one rollout step and the start of the next."""
         return 0.0
 
     @property
@@ -101,16 +108,16 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def has_own_monitor(self) -> bool:
-        """Whether the user has chosen `monitor_s`. The daemon's `deploy_watch` then adds nothing to it."""
+        """Whether the user set the monitoring period. If so, the daemon's `deploy_watch` does not extend it."""
         return False
 
     @property
     def manual(self) -> bool:
-        """Whether each step waits for a promotion by a user."""
+        """Whether each step waits for a user to promote it."""
         return False
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Checks beyond the types: pairs of field and what was expected there."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         if self.hooks is not None:
             yield from ((f"hooks.{name}", text) for name, text in self.hooks.problems())
         names = [name for name in self.__struct_fields__ if name in _DURATIONS]
@@ -154,7 +161,7 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
 
     @property
     def asks_for_overlap(self) -> bool:
-        """Whether the user's settings can only be met by starting new replicas before old ones stop."""
+        """Whether the user's settings require starting new replicas before stopping old ones."""
         if self.order is not None:
             return not self.stop_first
         return bool(self.max_surge and amount(self.max_surge, 100, up=True)) or self.max_unavailable in (0, "0", "0%")
@@ -164,10 +171,10 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         return "order: start-first" if self.order == "start-first" else ""
 
     def at_once(self, replicas: int) -> tuple[int, int]:
-        """How many replicas more than wanted may run, and how many fewer may serve.
+        """Return (surge, unavailable): how many extra replicas may run, and how many may be missing.
 
-        As in Kubernetes, percents of the first are rounded up and of the second down, and if both are 0, one replica
-        may be missing. The default is 25%: of the first, or with order stop-first of the second.
+        As in Kubernetes, a surge percentage is rounded up and an unavailable percentage is rounded down. If both are 0,
+        one replica may be missing. The default is a surge of 25%, or 25% unavailable with the order stop-first.
         """
         surge = None if self.max_surge is None else amount(self.max_surge, replicas, up=True)
         unavailable = None if self.max_unavailable is None else amount(self.max_unavailable, replicas, up=False)
@@ -269,7 +276,7 @@ class Canary(BaseStrategy, frozen=True, tag_field="type", tag="canary"):
 
     @property
     def percentages(self) -> list[int]:
-        """The percentage of each step. The last one is 100."""
+        """The cumulative percentage of replicas at each step. The last is always 100."""
         first = self.percentage or 10
         if isinstance(self.steps, list):
             tail = self.steps if self.percentage is None or self.steps[:1] == [first] else [first, *self.steps]
@@ -300,11 +307,11 @@ class Canary(BaseStrategy, frozen=True, tag_field="type", tag="canary"):
 
 
 ONE_TEST = "a test names its own images, so POST /deployments begins each"
-"""Why a spec cannot ask for an A/B test."""
+"""The message that explains why an app's spec cannot use the A/B testing strategy."""
 
 
 class Variant(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An image of an A/B test.
+    """One of the images compared in an A/B test.
 
     Attributes:
         image: the variant's image.
@@ -321,13 +328,15 @@ class Variant(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
 
 
 class ABTesting(BaseStrategy, frozen=True, tag_field="type", tag="ab-testing"):
-    """Runs several images side by side for `duration` or until a promotion, then rolls out the winner. Replicas beyond
-    the variants' percentages keep the old image. An image outside the variants is ignored.
+    """Runs several images side by side, then rolls out the winner.
+
+    The test lasts for `duration` or until a user promotes a variant. Replicas not covered by the variants' percentages
+    keep the old image. An image given outside of `variants` is ignored.
 
     Attributes:
-        variants: the images.
-        duration: by default 1 hour.
-        winner: `manual`: only a user ends the test.
+        variants: the images to compare.
+        duration: how long the test runs; by default 1 hour.
+        winner: with `manual`, only a user ends the test.
     """
 
     variants: Annotated[list[Variant], Meta(min_length=1, max_length=8)]
@@ -344,11 +353,11 @@ class ABTesting(BaseStrategy, frozen=True, tag_field="type", tag="ab-testing"):
 
     @property
     def least_replicas(self) -> int:
-        """One replica for each variant, and one with the old image if the percentages leave room for it."""
+        """The minimum replica count: one per variant, plus one for the old image if the percentages total under 100."""
         return len(self.variants) + (sum(variant.percentage for variant in self.variants) < 100)
 
     def name_of(self, number: int) -> str:
-        """The name of the variant at this index. Variants without a name get a letter."""
+        """Return the name of the variant at this index. Unnamed variants get a letter."""
         return self.variants[number].name or "abcdefgh"[number]
 
     def problems(self) -> Iterator[tuple[str, str]]:

@@ -1,7 +1,7 @@
-"""Tasks: replicas of apps, and attempts of runs. The API calls them containers.
+"""Tasks, the unit of scheduling: a replica of an app, or one attempt of a job or hook run.
 
-One writer per field (SwarmKit, design/task_model.md): the leader writes `node_id`, `desired_state` and
-`placement_message`; the node's agent writes `status`.
+The API calls tasks containers. As in SwarmKit (design/task_model.md), each field has a single writer: the leader writes
+`node_id`, `desired_state` and `placement_message`, and the node's agent writes `status`.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from consensus.model.older_messages import read_findings, read_wait
 from consensus.model.wait import Wait
 
 HOLDER = "_network"
-"""The name of the container that holds a replica's network. Users' names do not begin with an underscore."""
+"""The name of the container that holds a replica's network namespace. User-chosen names cannot start with an
+underscore.
+"""
 
 
 class TaskState(enum.IntEnum):
-    """The progress of a task. Within one run (`restart_count`), the number never decreases."""
+    """The lifecycle state of a task. For a given `restart_count`, the value never decreases."""
 
     PENDING = 0
     ASSIGNED = 10
@@ -37,7 +39,7 @@ class TaskState(enum.IntEnum):
 
     @property
     def word(self) -> str:
-        """The lowercase word of the API's `status`."""
+        """The lowercase name, as used in the API's `status` field."""
         return self.name.lower()
 
     @property
@@ -46,7 +48,7 @@ class TaskState(enum.IntEnum):
 
 
 class DesiredState(enum.IntEnum):
-    """STOPPED ends the container but keeps its log, REMOVED also removes it."""
+    """The desired state of a task. STOPPED stops the container but keeps its log; REMOVED also removes it."""
 
     RUNNING = 0
     STOPPED = 5
@@ -54,11 +56,12 @@ class DesiredState(enum.IntEnum):
 
 
 class Health(enum.StrEnum):
-    """The result of the probes.
+    """The health of a task, as determined by its probes.
 
-    `NONE`: the task serves, and has no check; below feature level 4 it is `HEALTHY`. `DEGRADED`: it serves, but its
-    last probe failed, it keeps crashing, or a port is closed. `UNREADY`: the readiness check fails or a port is closed,
-    which only keeps requests away. `FAILED`: the task ended with an error or could not start.
+    `NONE`: the task is serving and has no health check; below feature level 4 this is reported as `HEALTHY`.
+    `DEGRADED`: it is serving, but its last probe failed, it keeps crashing, or a port is closed. `UNREADY`: the
+    readiness check is failing or a port is closed, which only stops requests from being sent to it. `FAILED`: the task
+    exited with an error or could not start.
     """
 
     UNKNOWN = "unknown"
@@ -72,28 +75,28 @@ class Health(enum.StrEnum):
 
     @property
     def serves(self) -> bool:
-        """Whether the task gets requests."""
+        """Whether a task with this health receives requests."""
         return self in (Health.HEALTHY, Health.NONE, Health.DEGRADED)
 
 
 class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The status that the node's agent reports.
+    """A task's observed status, as reported by the node's agent.
 
     Attributes:
         health: the result of the app's own health check.
-        service_health: the result of the service's health check; None if the service has none. If further services of
-            the app have checks, the results by service, with "" for the app's own.
-        ip6_address: the second address, if the overlay has IPv6.
-        port_map: container port → port at `ip_address`.
-        image_architecture: the architecture of the image, if the node cannot run it.
-        final: whether the task has ended and its restart policy does not start it again.
-        findings: what `message` says, for programs; see `list_findings`. None without a message, and below feature
-            level 5.
-        excused_restarts: the `restart_count` of the run that follows the last clean exit, which is one with code 0
-            after a steady run. Restarts up to this one do not count as failures. 0 below feature level 6.
-        listens: whether the replica has listened on a port that other containers can reach. None if it was not checked
-            (consensus/queries/singletons.py).
-        ports: the first TCP ports on which other containers can reach it. None if they were not checked
+        service_health: the result of the service's health check; None if the service has none. If additional services
+            of the app have checks, the results by service name, with "" for the app's own service.
+        ip6_address: the IPv6 address, if the overlay network has IPv6.
+        port_map: maps each container port to the port at `ip_address`.
+        image_architecture: the image's architecture, set if the node cannot run it.
+        final: whether the task has ended and its restart policy will not start it again.
+        findings: the machine-readable form of `message`; see `list_findings`. None if there is no message, and below
+            feature level 5.
+        excused_restarts: the `restart_count` that followed the last clean exit, meaning exit code 0 after a steady run.
+            Restarts up to this count are not failures. 0 below feature level 6.
+        listens: whether the replica has listened on a port that other containers can reach. None if this was not
+            checked (consensus/queries/singletons.py).
+        ports: the first few TCP ports on which other containers can reach the replica. None if they were not checked
             (consensus/queries/expected_ports.py).
     """
 
@@ -119,12 +122,12 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def unexpected_restarts(self) -> int:
-        """The number of restarts since the one after the last clean exit."""
+        """The number of restarts since the last clean exit, not counting the restart that followed that exit."""
         return max(0, self.restart_count - self.excused_restarts)
 
     @property
     def is_recycling(self) -> bool:
-        """Whether the container has exited cleanly and is starting again, like a worker with a time limit."""
+        """Whether the container is restarting after a clean exit, as a worker with a time limit does."""
         if self.state is TaskState.COMPLETED:
             return self.excused_restarts > self.restart_count
         return 0 < self.excused_restarts == self.restart_count and (
@@ -132,7 +135,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         )
 
     def list_findings(self) -> Findings:
-        """Return the findings, also of a status that an older node has reported."""
+        """Return the diagnosed problems, parsing them from the message if an older node reported the status."""
         return read_findings(self.message) if self.findings is None else self.findings
 
     def find(self, *kinds: FindingKind) -> TaskFinding | None:
@@ -140,13 +143,13 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return next((each for each in self.list_findings() if each.kind in kinds), None) if self.message else None
 
     def is_port_closed(self, port: int) -> bool:
-        """Return whether the node has seen that nothing listens on the container's `port`."""
+        """Return whether the node has observed that nothing listens on the container's `port`."""
         finding = self.find(*ABOUT_PORTS)
         return finding is not None and any(first <= port <= last for first, last in finding.ports)
 
     @property
     def worst_health(self) -> Health:
-        """The worst result of the health checks of the app and of its services."""
+        """The worst result among the health checks of the app and its services."""
         own, service = self.health, self.service_health
         if isinstance(service, dict):
             service = min(service.values(), key=lambda health: (health.serves, health is Health.HEALTHY))
@@ -156,62 +159,63 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def has_wrong_port(self) -> bool:
-        """Whether the program has started, and listens elsewhere than its routes or published ports lead."""
+        """Whether the running program listens on a different port than its routes or published ports target."""
         return self.state is TaskState.RUNNING and self.find(FindingKind.WRONG_PORT) is not None
 
     @property
     def keeps_crashing(self) -> bool:
-        """Whether the container runs between two crashes, as far as its last runs show."""
+        """Whether the container is currently running but is in a crash loop."""
         return self.state is TaskState.RUNNING and self.find(FindingKind.CRASH_LOOP) is not None
 
     @property
     def health_by_service(self) -> Mapping[str, Health]:
-        """`service_health` by service, with "" for the app's own."""
+        """The service health check results by service name, with "" for the app's own service."""
         if self.service_health is None:
             return {}
         return self.service_health if isinstance(self.service_health, dict) else {"": self.service_health}
 
     @property
     def serves(self) -> bool:
-        """Whether the task gets requests."""
+        """Whether the container is running and healthy enough to receive requests."""
         return self.state is TaskState.RUNNING and self.worst_health.serves
 
     @property
     def lets_replica_serve(self) -> bool:
-        """Whether a container beside the main one runs as it should, or has done its work."""
+        """Whether this sidecar or init container is running normally or has completed successfully."""
         return (self.state is TaskState.RUNNING and self.serves) or (self.final and self.state is TaskState.COMPLETED)
 
     @property
     def has_faulted(self) -> bool:
-        """Whether a container beside the main one ended with an error, was restarted or is unhealthy.
+        """Whether this sidecar or init container exited with an error, was restarted or is unhealthy.
 
-        An init container may fail until it has completed.
+        Earlier failures of an init container do not count once it has completed.
         """
         if self.state is TaskState.COMPLETED:
             return False
         return self.state is TaskState.FAILED or self.unexpected_restarts > 0 or self.health is Health.UNHEALTHY
 
     def follows(self, other: TaskStatus) -> bool:
-        """Whether this status may replace `other`: it is of a later run, or the same run has not gone backwards."""
+        """Return whether this status may replace `other`, because (restart count, state) has not gone backwards."""
         return (self.restart_count, self.state) >= (other.restart_count, other.state)
 
 
 class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One replica of an app, or one attempt of a run.
+    """One replica of an app, or one attempt of a job or hook run.
 
     Attributes:
-        app: the name of the app; for an attempt, the owner of its run.
+        app: the app's name; for an attempt, the owner of its run.
         revision: the log index at which the spec was stored. (app, revision) is the key of the spec.
-        placement_message: why the task has no node.
-        serving_since_s: when the task last began to serve; None while it does not. Recycling does not reset it.
-        first_served_at_s: when the task first began to serve, if it has stopped serving since; from feature level 6.
-        run: the id of the run that the task is an attempt of; "" for a replica. An attempt starts only once, and stays
-            on its node until the run is forgotten.
-        bound_to: the only node that the task may run on; "" for any.
-        waits_for: why the task has no node although one fits, or why its container is not started although it is ready.
-            `placement_message` or `status.message` says the same in words.
-        containers: the statuses of the init containers and sidecars, by name. `status` is that of the main container.
-            `HOLDER` is among them while `status` does not have the address of the replica's network.
+        placement_message: why the task has not been assigned a node.
+        serving_since_s: when the task last began to serve; None while it is not serving. A restart after a clean exit
+            does not reset it.
+        first_served_at_s: when the task first began to serve, if it has stopped serving since; from feature level 6 on.
+        run: the id of the run that this task is an attempt of; "" for a replica. An attempt starts only once, and stays
+            on its node until the run is deleted.
+        bound_to: the only node on which the task may run; "" for any node.
+        waits_for: why the task has no node although one fits, or why its container has not been started although it is
+            ready. `placement_message` or `status.message` has the same information as text.
+        containers: the statuses of the init containers and sidecars, by name. `status` is the main container's status.
+            The network container `HOLDER` is included while `status` does not have the replica's address.
     """
 
     id: str
@@ -232,7 +236,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     first_served_at_s: float | None = None
 
     def as_endpoint(self, service: str) -> Task:
-        """The task without the results of the checks of other services than `service`; "" is the app's own."""
+        """Return the task with only the health result of `service`, ignoring other services. "" is the app's own."""
         results = self.status.health_by_service
         if not results or results.keys() == {service}:
             return self
@@ -245,13 +249,13 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def addresses(self) -> tuple[str | None, str | None]:
-        """The IPv4 and IPv6 address of the replica's network, also while only init containers or sidecars run in it."""
+        """The replica's (IPv4, IPv6) addresses, available even while only init containers or sidecars are running."""
         status = self.containers.get(HOLDER, self.status)
         return (None, None) if status.state.terminal else (status.ip_address, status.ip6_address)
 
     @property
     def awaits_address(self) -> bool:
-        """Whether a container of the task may start at any moment, or has started, at an address that is not known."""
+        """Whether a container of the task is running or may start at any moment, but its address is not yet known."""
         may_run = (
             self.wanted and not self.is_ended_attempt and not self.status.final
         ) or not self.status.state.terminal
@@ -259,33 +263,35 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def lacks_place(self) -> bool:
-        """Whether no node fits the task, and no other task makes room."""
+        """Whether the task is unschedulable: no node fits, and it is not waiting for another task to free capacity."""
         return self.node_id is None and bool(self.placement_message) and self.wait is None
 
     @property
     def wait(self) -> Wait | None:
-        """Why the task does not start although a node fits; for rows of older versions read from the message."""
+        """Why the task is not starting although a node fits. Parsed from the message for rows of older versions."""
         return self.waits_for or read_wait(self.placement_message if self.node_id is None else self.status.message)
 
     @property
     def is_ended_attempt(self) -> bool:
-        """Whether this is an attempt that has ended, which only uses disk space."""
+        """Whether this is a finished attempt of a run, which uses no resources except disk space."""
         return bool(self.run) and self.status.state.terminal
 
     @property
     def has_completed(self) -> bool:
-        """Whether the container has exited with code 0, and is not started again."""
+        """Whether the container has exited with code 0 and will not be restarted."""
         return self.status.final and self.status.state is TaskState.COMPLETED
 
     @property
     def is_restored(self) -> bool:
-        """Whether it only stands for an earlier success of its one-shot, and has never had a container."""
+        """Whether the task is a placeholder for an earlier success of a one-shot app, and never had a container."""
         return self.has_completed and self.node_id is None and self.status.started_at_s is None
 
     @property
     def health(self) -> Health:
-        """The combined result of all health checks. A failed container makes the task unhealthy, and an unready one
-        makes it unready."""
+        """The combined health of all the task's containers.
+
+        A failed sidecar or init container makes the task unhealthy, and an unready one makes it unready.
+        """
         own = self.status.worst_health
         if not self.containers or not own.serves or self.blocking_container is None:
             return own
@@ -296,7 +302,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def message(self) -> str:
-        """The reason for the state or the health, from the node; "" if there is none."""
+        """The node's explanation of the task's state or health, or "" if there is none."""
         other = None if self.status.message or not self.containers else self.blocking_container
         if other is None or self.status.state is not TaskState.RUNNING:
             return self.status.message
@@ -309,19 +315,22 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def serving(self) -> bool:
-        """Whether the task gets requests."""
+        """Whether the task receives requests."""
         return self.wanted and self.status.serves and (not self.containers or self.blocking_container is None)
 
     @property
     def is_recycling(self) -> bool:
-        """Whether the main container or a sidecar is starting again after a clean exit, and all others work."""
+        """Whether the main container or a sidecar is restarting after a clean exit, while all others are working."""
         down = [each for each in (self.status, *self.containers.values()) if not each.lets_replica_serve]
         return self.wanted and bool(down) and all(each.is_recycling for each in down)
 
     @property
     def failing(self) -> bool:
-        """Whether the task counts against its revision: it is unhealthy, could not start, was restarted, or is held
-        for its wrong port. A restart after a clean exit does not count."""
+        """Whether the task counts as a failure of its revision.
+
+        That is the case if it is unhealthy, could not start, was restarted, or is kept unready because it listens on
+        the wrong port. A restart after a clean exit does not count.
+        """
         status = self.status
         ended = status.state in (TaskState.FAILED, TaskState.COMPLETED) and not status.is_recycling
         if ended or status.unexpected_restarts > 0 or self.health is Health.UNHEALTHY:

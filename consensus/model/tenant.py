@@ -1,9 +1,10 @@
-"""Tenants: teams that share the cluster. Each has namespaces, users and quotas of its own.
+"""Tenants: teams that share the cluster, each with its own namespaces, users and quotas.
 
-The levels of isolation:
-soft          shared nodes and network; the users of a tenant see only its namespaces
-network_only  besides, its containers accept no connections from those of others
-hard          besides, it has nodes of its own, and its containers cannot mount paths of them
+There are three isolation levels, each of which includes the previous one:
+
+soft          nodes and network are shared; a tenant's users see only its namespaces
+network_only  the tenant's containers accept no connections from other tenants' containers
+hard          the tenant has dedicated nodes, and its containers cannot mount host paths
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ Limit = Annotated[int, Meta(ge=0)]
 
 
 def has_cpu(resources: Resources) -> bool:
-    """Whether there is a request or a limit; `has_memory` likewise."""
+    """Return whether a CPU request or limit is set."""
     return bool(resources.cpu or resources.cpu_limit)
 
 
@@ -35,13 +36,14 @@ def has_memory(resources: Resources) -> bool:
 
 
 class Quotas(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The most that a tenant may use; without a number there is no limit.
+    """A tenant's resource quotas. An omitted quota means no limit.
 
     Attributes:
-        cpu_limit: in cores. Of a replica, the greater of its request and its limit counts; of memory likewise.
-        storage_limit: the sizes of local volumes, once for each copy, and of the newest image of each name that the
-            cluster holds.
-        max_containers: replicas of apps and of jobs that can run.
+        cpu_limit: in cores. Each replica counts with the greater of its request and its limit; the same applies to
+            memory.
+        storage_limit: the total size of local volumes, counted once per copy, plus the newest version of each image
+            that the cluster stores.
+        max_containers: the number of app and job replicas that can run.
     """
 
     cpu_limit: Annotated[float, Meta(ge=0)] | None = None
@@ -51,16 +53,16 @@ class Quotas(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
     max_services: Limit | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         for name in ("memory_limit", "storage_limit"):
             if (value := getattr(self, name)) is not None:
                 yield from unreadable(name, memory_bytes, value)
 
 
 class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a tenant's containers and volumes get where their specs say nothing.
+    """Default resources for a tenant's containers and volumes whose specs do not set them.
 
-    The limits are those of containers without a request and without a limit.
+    The default limits apply only to containers that have neither a request nor a limit.
     """
 
     cpu: Annotated[float, Meta(ge=0, le=1024)] = 0.1
@@ -74,7 +76,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
         return Resources(cpu=self.cpu, memory=self.memory, cpu_limit=self.cpu_limit, memory_limit=self.memory_limit)
 
     def applied(self, spec: AppSpec) -> AppSpec:
-        """`spec` with the defaults in all containers that have neither a request nor a limit."""
+        """Return `spec` with the defaults applied to each container that has neither a request nor a limit."""
         if all(has_cpu(each.resources) and has_memory(each.resources) for _, each in spec.containers):
             return spec
         spec = structs.replace(spec, resources=self._filled(spec.resources))
@@ -89,21 +91,22 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
         return structs.replace(given, **changes)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """As of `Quotas`."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         yield from self.resources.problems()
         yield from unreadable("volume_size", memory_bytes, self.volume_size)
 
 
 class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A tenant as the cluster stores it.
+    """A tenant's stored state.
 
     Attributes:
-        id: made from the name when the tenant is created; it never changes.
-        namespaces: a namespace belongs to one tenant at most.
-        owner_id: the user who may do everything in the namespaces, and who manages the members.
-        members: user id → role in the namespaces.
-        suspended: its containers are stopped, and nothing new may be created.
-        payer: the id of the tenant for whose quotas its use counts, too, or "". Only previews have one.
+        id: derived from the name when the tenant is created; it never changes.
+        namespaces: the tenant's namespaces. A namespace belongs to at most one tenant.
+        owner_id: the user who has full access to the namespaces and manages the members.
+        members: maps user ids to their role in the namespaces.
+        suspended: if true, the tenant's containers are stopped and nothing new may be created.
+        payer: the id of another tenant whose quotas this tenant's usage also counts against, or "". Only the tenants of
+            previews have one.
     """
 
     id: Name
@@ -123,17 +126,19 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def isolates(self) -> bool:
-        """Whether its containers reach only each other."""
+        """Whether the tenant's containers can reach only each other."""
         return self.isolation_level != "soft"
 
 
 class Use(Struct, frozen=True):
-    """What the specs of a namespace or a tenant ask for. All numbers are whole, so that sums are exact on all nodes.
+    """The resource usage that the specs of a namespace or tenant request.
+
+    All values are integers, so that sums are identical on all nodes.
 
     Attributes:
-        cpu_millis: thousandths of cores.
-        without_cpu: the containers whose specs give no CPU; `without_memory` and `without_size` (of local volumes)
-            likewise. The tenant's defaults count for them.
+        cpu_millis: thousandths of a core.
+        without_cpu: the number of containers whose specs set no CPU. `without_memory` and `without_size` (for local
+            volumes) are analogous. These are charged at the tenant's defaults.
     """
 
     cpu_millis: int = 0
@@ -155,18 +160,18 @@ class Use(Struct, frozen=True):
         return Use(**{name: count * number for name, number in structs.asdict(self).items()})
 
     def at_least(self, other: Use) -> Use:
-        """The greater of each number."""
+        """Return the field-wise maximum of the two usages."""
         return self._with(other, max)
 
     def exceeds(self, other: Use) -> bool:
-        """Whether any number is greater than in `other`."""
+        """Return whether any field is greater than in `other`."""
         return self.at_least(other) != other
 
     def _with(self, other: Use, combine: Callable[[int, int], int]) -> Use:
         return Use(*map(combine, structs.astuple(self), structs.astuple(other)))
 
     def with_defaults(self, defaults: Defaults) -> Use:
-        """The use in which nothing lacks a number."""
+        """Return the usage with `defaults` charged for the containers and volumes that set no resources."""
         container = _use_of(defaults.resources)
         return structs.replace(
             self,
@@ -180,7 +185,7 @@ class Use(Struct, frozen=True):
 
 
 def use_of_replica(spec: WorkloadSpec) -> Use:
-    """The use of all containers that run together, or more if an init container needs more."""
+    """Return a replica's usage: the sum of its concurrent containers, or an init container's if that is more."""
     together = sum((_use_of(each.resources) for each in spec.sidecars), _use_of(spec.resources))
     for each in spec.init_containers:
         together = together.at_least(_use_of(each.resources))
@@ -188,7 +193,7 @@ def use_of_replica(spec: WorkloadSpec) -> Use:
 
 
 def _use_of(resources: Resources) -> Use:
-    """The greater of request and limit."""
+    """Return one container's usage: the greater of its request and its limit."""
     return Use(
         cpu_millis=round(max(resources.cpu, resources.cpu_limit or 0) * 1000),
         memory_bytes=max(resources.memory_bytes, resources.memory_limit_bytes or 0),
@@ -201,11 +206,11 @@ NOTHING = Use()
 
 
 _MOST_CORES = 1e300
-"""A quota has no upper limit, and must not overflow."""
+"""Quotas have no upper bound, so they are capped at this value to avoid overflow."""
 
 
 def excess(before: Use, after: Use, quotas: Quotas) -> str:
-    """Which quotas the growth from `before` to `after` exceeds, in words; "" if none."""
+    """Describe the quotas that growing from `before` to `after` would exceed. Return "" if there are none."""
 
     def size(value: Memory | None) -> int | None:
         return None if value is None else memory_bytes(value)

@@ -1,4 +1,4 @@
-"""Whom the cluster trusts when it connects to other servers."""
+"""The `tls.*` cluster settings: the private CAs that nodes trust when they connect to external servers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ TRUSTED_CA = "tls.trusted_ca"
 
 
 class TlsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users."""
+    """TLS settings. Each field is a separate setting with a user-facing description."""
 
     trusted_ca: Annotated[
         str,

@@ -1,15 +1,18 @@
-"""Docker's short form of a tmpfs. The command line imports this module at its start, so it imports no other."""
+"""Parses Docker's ``--tmpfs`` syntax.
+
+The CLI imports this module at startup, so it must not import other modules.
+"""
 
 from __future__ import annotations
 
 from typing import Any
 
 _DEFAULTS = ("", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777")
-"""The options that change nothing, because they are the engine's defaults."""
+"""Options that have no effect, because they are the container engine's defaults."""
 
 
 def parse_tmpfs(text: str) -> tuple[dict[str, Any], list[str]]:
-    """Return the fields of a `ScratchMount` for ``/tmp`` or ``/tmp:exec,size=64m,uid=1000``, and the unknown options.
+    """Parse ``/tmp`` or ``/tmp:exec,size=64m,uid=1000`` into `ScratchMount` fields and unknown options.
 
     Raises:
         ValueError: an option has no value, or an owner is not a number. The message begins with the option's name.

@@ -1,8 +1,8 @@
-"""The snapshots that nodes take of volumes in the storage pool before updates of their apps.
+"""Automatic snapshots of volumes in the btrfs storage pool, taken before their apps are updated.
 
-An update makes a snapshot due. The volume's node takes it before the first new container that writes to the volume
-starts, or at once if a `pre` hook waits for it. It is then a `Volume` like the snapshots that users take,
-except that newer ones replace it.
+An update marks a snapshot as due. The volume's node takes it before starting the first new container that writes to the
+volume, or immediately if a `pre` hook is waiting for it. The snapshot is then a `Volume` like the snapshots that users
+take, except that newer automatic snapshots replace it.
 """
 
 from __future__ import annotations
@@ -11,16 +11,17 @@ from msgspec import Struct
 
 
 class UpdateSnapshot(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A snapshot for one update of `app`.
+    """The snapshot for one update of `app`.
 
     Attributes:
         name: the key of the snapshot's volume.
-        due_for: the revisions whose containers must not start before the snapshot; empty once it is taken.
-        is_repair: whether the update follows a failed one, or returns to an earlier revision. The data may be damaged
-            by then, so the snapshot from before such updates stays.
-        hook: the deployment whose `pre` hook must not start before the snapshot; empty once it is taken.
+        due_for: the revisions whose containers must wait for the snapshot; empty once it is taken.
+        is_repair: whether the update follows a failed update or returns to an earlier revision. The data may already be
+            damaged by then, so the snapshot from before such updates is kept.
+        hook: the deployment whose `pre` hook must wait for the snapshot; empty once it is taken.
         problem: why the node could not take the snapshot for that hook.
-        deploy: the id of the stack deploy whose recovery point it is part of. It is then taken at once, for all apps.
+        deploy: the id of the stack deploy whose recovery point includes the snapshot. Such snapshots are taken
+            immediately, for all apps together.
     """
 
     name: str
@@ -33,7 +34,10 @@ class UpdateSnapshot(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class UpdateSnapshots(Struct, frozen=True):
-    """The snapshots of `volume`, oldest first. One is due per app and deploy. The row exists while it has any."""
+    """The automatic snapshots of `volume`, oldest first.
+
+    At most one is due per app and deploy. The row exists only while the list is not empty.
+    """
 
     volume: str
     snapshots: tuple[UpdateSnapshot, ...]

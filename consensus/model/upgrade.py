@@ -1,4 +1,4 @@
-"""Upgrades: when the cluster has reached a feature level."""
+"""Records the log index at which the cluster reached each feature level."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from msgspec import Struct
 
 
 class Upgrade(Struct, frozen=True):
-    """The log entry that raised the feature level. Specs with a revision below `index` are from an earlier version.
+    """Identifies the log entry that raised the cluster's feature level.
 
-    `level` is the number of the level as text, because it is the key of the row.
+    Specs with a revision below `index` were written by an earlier version. `level` is a string because it is the row's
+    key.
     """
 
     level: str

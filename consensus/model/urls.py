@@ -1,6 +1,6 @@
-"""Checks of the URLs, servers and ranges of addresses that users name. Errors are pairs of field and message.
+"""Validates user-supplied URLs, server addresses and IP ranges. Errors are (field, message) pairs.
 
-They are for requests only. Stored rows may have values that do not pass, since earlier versions accepted them.
+Use these checks only for API requests. Stored rows may contain invalid values that earlier versions accepted.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ _INTERFACE = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,14}")
 def url_problems(
     field: str, text: str, schemes: Collection[str] = HTTP, *, login: bool = False
 ) -> Iterator[tuple[str, str]]:
-    """Why no request can be sent to the URL `text`. `login`: whether it may have a user and a password.
+    """Yield an error if `text` is not a usable URL. `login` allows a user and password in the URL.
 
-    No message has the URL's login or path, which may be secret.
+    Messages never include the URL's credentials or path, which may be secret.
     """
     url = _URL.fullmatch(text)
     if url is None or url["scheme"].lower() not in schemes:
@@ -38,12 +38,12 @@ def url_problems(
 
 
 def without_login(text: str) -> str:
-    """`text` without the user and password if it is a URL."""
+    """Return `text` without its user and password, if it is a URL."""
     return re.sub(r"^([^/]*://)[^/?#]*@", r"\1", text)
 
 
 def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
-    """Why `text` is not ``HOST`` or ``HOST:PORT``, with IPv6 addresses in brackets."""
+    """Yield an error unless `text` is ``HOST`` or ``HOST:PORT``, with IPv6 addresses in brackets."""
     server = _SERVER.fullmatch(text)
     host, port = (text, "") if server is None else (server["host"], server["port"])
     if not _is_host(host):
@@ -53,7 +53,7 @@ def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
 
 
 def range_problems(field: str, text: str, *, strict: bool) -> Iterator[tuple[str, str]]:
-    """Why `text` is no range of IP addresses. `strict`: whether the bits of the host must be 0."""
+    """Yield an error unless `text` is a CIDR range. With `strict`, the host bits must be 0."""
     try:
         is_range = bool(ipaddress.ip_network(text, strict=strict)) and text == without_zone(text)
     except ValueError:
@@ -63,10 +63,10 @@ def range_problems(field: str, text: str, *, strict: bool) -> Iterator[tuple[str
 
 
 def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    """An IP address. Raises ValueError.
+    """Parse an IP address. Raises ValueError.
 
-    Python allows any text as a zone, also line breaks. Here, only a link-local address may have one: the name of an
-    interface, as in ``fe80::1%eth0``.
+    Python accepts any text as an IPv6 zone, even line breaks. This function allows a zone only on a link-local address,
+    and only an interface name, as in ``fe80::1%eth0``.
     """
     address = ipaddress.ip_address(text)
     _, has_zone, zone = text.partition("%")
@@ -76,7 +76,10 @@ def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
 
 
 def without_zone(text: str) -> str:
-    """A stored range without the zone, as in ``fe80::%eth0/64``. Python allows any text there, other programs none."""
+    """Remove the IPv6 zone from a stored range such as ``fe80::%eth0/64``.
+
+    Python accepts any text as a zone, but other programs accept no zone at all.
+    """
     return re.sub("%[^/]*", "", text)
 
 
@@ -87,7 +90,7 @@ def _is_host(text: str) -> bool:
             return True
         if re.fullmatch(r"[0-9]+(\.[0-9]+){3}", text):
             ipaddress.IPv4Address(text)
-        # The codec refuses empty and too long labels.
+        # The codec rejects labels that are empty or too long.
         name = text.encode("idna")
     except ValueError:
         return False

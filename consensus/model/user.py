@@ -17,14 +17,14 @@ class Role(enum.StrEnum):
 
 
 class User(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A user.
+    """A user account.
 
     Attributes:
-        password_hash: argon2id in PHC format; "" for a user of a login provider, who may also have no role.
-        role: one of `Role`, or the name of a custom role.
-        tenant: the tenant whose owner manages the account; such a user may have no role, "".
-        credentials_version: grows with each change of password or role. Tokens of other versions are invalid. It
-            begins at a random number, so that no token of an earlier user of the same name has it.
+        password_hash: argon2id in PHC format; "" for a single sign-on user, who may also have no role.
+        role: a `Role`, or the name of a custom role.
+        tenant: the tenant whose owner manages the account. Such a user's role may be "".
+        credentials_version: incremented on each change of password or role, which invalidates tokens of other versions.
+            It starts at a random number, so that tokens of an earlier user with the same name are not valid.
     """
 
     id: str
@@ -42,9 +42,9 @@ class ApiKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         secret_hash: SHA-256. The secret has 256 random bits, so a slow hash would add no security.
         role: as for a user; "" if the key has only `tenants`.
-        parent_id: the key that created this one, and that limits its rights and its life; "" if a user did.
+        parent_id: the key that created this one, and that limits its permissions and lifetime; "" if a user did.
         tenants: tenant id → the built-in role that the key has in the tenant's namespaces, besides `role`.
-        last_used_s: Unix time. It is about a minute late, because it is written in batches.
+        last_used_s: Unix time. It lags by about a minute, because it is written in batches.
     """
 
     id: str
@@ -60,7 +60,7 @@ class ApiKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def trace_lineage(keys: Mapping[str, ApiKey], key: ApiKey) -> Iterator[ApiKey]:
-    """Yield `key`, its parent, the parent's parent and so on, as far as they are in `keys`."""
+    """Yield `key` and then its ancestors, for as long as they are found in `keys`."""
     yield key
     while key.parent_id in keys:
         key = keys[key.parent_id]

@@ -1,4 +1,4 @@
-"""What secrets and config files have in common: a description, and numbered versions that never change."""
+"""Types shared by secrets and config files: metadata, and numbered immutable versions."""
 
 from __future__ import annotations
 
@@ -11,22 +11,24 @@ from consensus.model.namespace import DEFAULT, short
 
 Encoding = Literal["text", "base64"]
 MAX_BYTES = 500 * 1024
-"""The largest secret or config file, as in Docker."""
+"""The maximum size of a secret or config file, as in Docker."""
 KEPT_VERSIONS = 10
-"""The newest versions, which are kept. So are older ones that a stored spec uses."""
+"""How many of the newest versions are kept. Older versions that a stored spec uses are kept too."""
 OBJECT, KEY = "kubernetes.object", "kubernetes.key"
-"""Labels of the config files and secrets from manifests, whose names may be shortened."""
+"""Labels that record the original Kubernetes object and key of a config file or secret, whose own name may be
+shortened.
+"""
 HELM_KIND = "hivemind.helm"
-"""Label of the secrets that Helm stores; its value is `release` or `repository`."""
+"""The label on secrets that hold Helm data. Its value is `release` or `repository`."""
 
 
 class Versioned(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The description of a secret or a config file. The values are in rows of their own, one for each version.
+    """The metadata of a secret or config file. Each version's value is stored in a separate row.
 
     Attributes:
-        versions: the numbers of the stored versions, the newest last.
+        versions: the numbers of the stored versions, newest last.
         created_by, updated_by: usernames.
-        updated_at_s: when the description or the value was changed last.
+        updated_at_s: when the metadata or the value last changed.
     """
 
     name: str
@@ -46,12 +48,12 @@ class Versioned(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def version_id(key: str, number: int) -> str:
-    """The key of version `number` of the secret or config file with the key `key`: ``shop/db-password/3``."""
+    """Return the row key of one version of a secret or config file, such as ``shop/db-password/3``."""
     return f"{key}/{number}"
 
 
 def written(data: bytes) -> tuple[str, Encoding]:
-    """`data` as text if it is UTF-8 without NUL, else in base64; and which of them."""
+    """Return (string, encoding) for `data`: plain text if it is UTF-8 without NUL, otherwise base64."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
@@ -60,7 +62,9 @@ def written(data: bytes) -> tuple[str, Encoding]:
 
 
 def find_object_key(row: Versioned) -> tuple[str, str]:
-    """Return the Secret or ConfigMap of which the row is a key, and the key: ``db.password`` is the key `password` of
-    `db`. The key is "" if the row is none."""
+    """Return the Kubernetes Secret or ConfigMap that the row came from, and the row's key within it.
+
+    For example, ``db.password`` is the key `password` of `db`. The key is "" if the row is not part of such an object.
+    """
     owner, _, key = short(row.name).partition(".")
     return row.labels.get(OBJECT, owner), row.labels.get(KEY, key)

@@ -1,11 +1,11 @@
-"""Named volumes. The type says where the data is:
+"""Named volumes. A volume's type determines where its data is stored.
 
-local       an engine volume on one node (`node_id`), created when the first task that mounts it is placed
+local       a container engine volume on one node (`node_id`), created when the first task that mounts it is placed
 hostpath    a directory on the node's host
 nfs         a directory that an NFS server exports
 network     a directory that a server exports with another network file system
 ephemeral   the container's memory; the data is lost when the container ends
-folder      read-only files that the cluster holds as an image, and that each node unpacks for its containers
+folder      read-only files that the cluster stores as an image, and that each node unpacks for its containers
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from consensus.model.quantity import Memory, memory_bytes
 TYPES = ("local", "hostpath", "nfs", "network", "ephemeral", "folder")
 FOLDER_IMAGES = "hivemind-folders/"
 BEFORE_UPDATE = "hivemind.before-update"
-"""The label with the app of an automatic snapshot. Users cannot give it to their own snapshots."""
+"""The label that marks an automatic snapshot and names its app. Users cannot set it on their own snapshots."""
 _USED_BY = {
     "size": ("local", "ephemeral"),
     "node_id": ("local", "hostpath"),
@@ -35,17 +35,17 @@ _USED_BY = {
 }
 _NEEDED_BY = {"path": ("hostpath", "nfs", "network"), "server": ("nfs", "network"), "filesystem": ("network",)}
 COMPOSE_NAME_LABEL = "hivemind.compose-name"
-"""The label of a stack's volume with the name that it would have under docker compose."""
+"""The label on a stack's volume that holds the name it would have under docker compose."""
 
 
 class ServerAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How nodes reach the server of a volume.
+    """The credentials and restrictions for mounting a network volume.
 
     Attributes:
-        options_sealed: the mount options with their passwords, encrypted with the member key. If it is set, the
-            volume's `mount_options` has them without.
-        guarded: whether a user without power over nodes has named the server. Nodes then resolve its name themselves,
-            and refuse the addresses of nodes and their links.
+        options_sealed: the mount options including passwords, encrypted with the cluster's member key. If set, the
+            passwords in the volume's `mount_options` are redacted.
+        guarded: whether the server was named by a user without node-level privileges. Nodes then resolve the server's
+            name themselves, and refuse node addresses and link-local addresses.
     """
 
     options_sealed: bytes | None = None
@@ -53,16 +53,16 @@ class ServerAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A volume as the cluster stores it.
+    """A volume's stored state.
 
     Attributes:
-        size: the quota of a local volume, or the size of the tmpfs of an ephemeral one.
-        without_quota: whether to refuse a local volume with a `size`, or only to warn, if the node's file system
-            supports no quotas.
+        size: the quota of a local volume, or the tmpfs size of an ephemeral volume.
+        without_quota: whether to refuse a local volume with a `size`, or only warn, if the node's file system does not
+            support quotas.
         cloned_from: the volume whose data was copied.
         snapshot: whether the volume is a read-only copy of `cloned_from`.
-        restored_line: the line of data (`LiveCopy.line`) that the last restore or rollback began. A user has chosen
-            that data, so its backups are not suspected of being those of an empty volume.
+        restored_line: the data lineage (`LiveCopy.line`) that the last restore or rollback started. A user chose that
+            data, so its backups are not flagged as possibly coming from an empty volume.
     """
 
     name: str
@@ -92,15 +92,16 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def has_password_to_seal(self) -> bool:
-        """Whether `mount_options` has a password in clear text that can be encrypted.
+        """Whether `mount_options` contains a plaintext password that can be encrypted.
 
-        Docker takes what follows a comma in a password for an option, so the checks of options must go on seeing it.
+        A password that contains a comma cannot be. Docker treats the text after the comma as another option, so option
+        validation must still be able to see it.
         """
         options = self.mount_options or ""
         return self.mount_options_sealed is None and ",," not in options and hide_passwords(options) != options
 
     def with_sealed_options(self, sealed: bytes) -> Volume:
-        """The volume without its passwords in clear text. `sealed` is its `mount_options`, encrypted."""
+        """Return the volume with its passwords redacted. `sealed` is the encrypted original `mount_options`."""
         access = ServerAccess(options_sealed=sealed, guarded=self.is_guarded)
         return replace(self, mount_options=hide_passwords(self.mount_options or ""), access=access)
 
@@ -111,7 +112,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_anywhere(self) -> bool:
-        """Whether the volume is a directory that each node has for itself."""
+        """Whether the volume is a host directory that exists separately on each node."""
         return self.type == "hostpath" and self.node_id is None
 
     @property
@@ -121,7 +122,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_disguised_bind(self) -> bool:
-        """Whether the volume names a server, but its options make the kernel mount a directory of the node."""
+        """Whether the volume names a server, but its options make the kernel mount a local directory instead."""
         options = (self.mount_options or "").split(",")
         return self.is_remote and ("bind" in options or "rbind" in options or self.filesystem == "overlay")
 
@@ -136,12 +137,12 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def image(self) -> str:
-        """The name of the image with the files of a volume of type `folder`."""
+        """The name of the image that holds the files of a `folder` volume."""
         return f"{FOLDER_IMAGES}{short(self.name)}:latest"
 
     @property
     def is_automatic_snapshot(self) -> bool:
-        """Whether a node took this snapshot before an update. Unless it is in use, it counts in no quota."""
+        """Whether this snapshot was taken automatically before an update. It counts toward quotas only while in use."""
         return self.snapshot and BEFORE_UPDATE in self.labels
 
     def is_snapshot_of(self, name: str) -> bool:
@@ -152,7 +153,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return None if self.size is None else memory_bytes(self.size)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         if self.type not in TYPES:
             yield "type", f"expected one of {', '.join(TYPES)}, got {self.type!r}"
             return

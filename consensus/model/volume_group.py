@@ -1,12 +1,13 @@
-"""Volumes with copies on other nodes.
+"""The state of replicated volumes: volumes whose data is mirrored to other nodes for failover.
 
-policy    what users ask for a volume
-group     the volumes that are mounted together. They have one writer, are copied at one instant, and move together.
-mirror    a read-only copy of a group on another node; copy_record.py has the other kinds of copy
-round     the snapshots of a group at one instant, which the writer sends to its mirrors. The state has no rounds.
-epoch     the log index at which a group got its writer, volumes or fence. Mirrors refuse rounds of other epochs.
-handover  a planned move, which loses nothing
-failover  the promotion of a mirror after the loss of the writer
+policy    the replication settings that users request for a volume
+group     volumes that are mounted together. They have one writer node, are snapshotted atomically, and move together.
+mirror    a read-only copy of a group on another node; copy_record.py defines the other kinds of copy
+round     one atomic set of a group's snapshots, sent by the writer to its mirrors. Rounds are not in the Raft state.
+epoch     the log index at which a group's writer, volumes or fence last changed. Mirrors refuse other epochs' rounds.
+fence     a lease, enforced by the writer's kernel, that cuts off the group's containers when it expires
+handover  a planned move to another writer, which loses no data
+failover  the promotion of a mirror after the writer is lost
 """
 
 from __future__ import annotations
@@ -21,31 +22,33 @@ from consensus.model.quantity import Duration, duration_s, unreadable
 MOST_COPIES = 9
 LONGEST_MAX_LOSS_S = 365 * 86400.0
 SYNC_INTERVAL_S = 2.0
-"""The default and shortest time between rounds. Those of all groups begin at its multiples, and so share commits."""
+"""The default and minimum interval between rounds. All groups start rounds at multiples of it, so they share
+commits.
+"""
 LEASE_S = 10.0
-"""How long the containers of an armed group pass packets after their node has asked the leader."""
+"""How long a fenced group's containers may pass traffic after their node requested a lease from the leader."""
 RENEW_S = 1.0
-"""The period of the writer's requests for a lease."""
+"""The interval at which the writer renews its lease."""
 CLOCK_RATIO = 1.02
-"""How much faster another node's clock may run than the writer's."""
+"""The assumed limit on how much faster another node's clock may run than the writer's."""
 LONGEST_LEASE_S = 3600.0
 LEAST_NODES_TO_FENCE = 3
-"""With fewer nodes only one votes, and a fence would stop the writer whenever that node is down."""
+"""With fewer nodes there is only one Raft voter, and a fence would stop the writer whenever that voter is down."""
 
 Fence = Literal["off", "wanted", "armed"]
 HandoverReason = Literal["move", "drain", "shutdown", "pool"]
 
 
 class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What users ask for a local volume. A volume without a row has the defaults.
+    """The replication settings of a local volume. A volume without a row has the defaults.
 
     Attributes:
-        copies: the number of nodes with the data, including the writer.
-        pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss_s: the greatest lag of a copy that is promoted without a person's order.
-        sync_interval_s: the time between rounds. Half of `max_loss_s` is left for the transfer.
-        auto_copies: whether Hivemind chose `copies`. The leader then adds a replica once the cluster is large enough.
-        growth_problem: why the leader has not added that replica.
+        copies: the number of nodes that hold the data, including the writer.
+        pooled: whether the data belongs in the btrfs storage pool even if it has no other copies.
+        max_loss_s: the maximum lag at which a copy is promoted automatically.
+        sync_interval_s: the interval between rounds. Half of `max_loss_s` is reserved for the transfer.
+        auto_copies: whether Hivemind chose `copies`. If so, the leader adds a copy once the cluster is large enough.
+        growth_problem: why the leader has not added that copy.
     """
 
     volume: str
@@ -70,7 +73,7 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.pooled or self.copies > 1
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
         if not 1 <= self.copies <= MOST_COPIES:
             yield "copies", f"expected a whole number from 1 to {MOST_COPIES}, got {self.copies}"
         if not 0 < self.max_loss_s <= LONGEST_MAX_LOSS_S:
@@ -98,7 +101,7 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     sync_interval: Duration | None = None
 
     def apply_to(self, policy: VolumePolicy) -> VolumePolicy:
-        """Return `policy` with the fields that are given. Raises ValueError for an unreadable duration."""
+        """Return `policy` updated with the fields that are set. Raises ValueError for an invalid duration."""
         return VolumePolicy(
             volume=policy.volume,
             copies=self.copies or policy.copies,
@@ -111,8 +114,8 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """The errors that the types cannot catch, as pairs of field and message."""
-        # Without `max_loss`, the volume's present one limits the interval.
+        """Yield (field, message) for each validation error that the type annotations cannot catch."""
+        # If `max_loss` is omitted, the interval is limited by the volume's current value, which is unknown here.
         base = VolumePolicy(volume="", max_loss_s=LONGEST_MAX_LOSS_S)
         yield from list(self.list_unreadable()) or self.apply_to(base).problems()
 
@@ -123,7 +126,10 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class DamagedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`files`: some of `count` unreadable files, in printable form. `problem`: why the last rebuild failed."""
+    """A volume with unreadable files.
+
+    `files` is a printable sample of the `count` unreadable files. `problem` is why the last rebuild failed.
+    """
 
     files: tuple[str, ...]
     count: int
@@ -131,11 +137,11 @@ class DamagedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PoolDamage(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node has found after errors of its pool.
+    """The damage that a node found after errors in its storage pool.
 
     Attributes:
-        volumes: its damaged live data and mirrors, by volume.
-        errors_in: the pool's path, if it has errors that no volume explains.
+        volumes: the node's damaged live data and mirrors, by volume.
+        errors_in: the pool's path, if the pool has errors that cannot be attributed to a volume.
     """
 
     volumes: dict[str, DamagedVolume] = {}
@@ -143,12 +149,12 @@ class PoolDamage(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Whether a node can have a storage pool, which it makes when a volume first needs it.
+    """The status of a node's storage pool, which the node creates when a volume first needs it.
 
     Attributes:
-        kind: a directory of a btrfs file system, or a file on a loop device.
+        kind: whether the pool is a directory on a btrfs file system, or a file on a loop device.
         problem: why the node cannot have a pool; "" if it can.
-        has_failed: whether the node has a pool, which does not mount or takes no writes.
+        has_failed: whether the pool exists but cannot be mounted or written to.
     """
 
     node_id: str
@@ -159,14 +165,17 @@ class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Mirror(Struct, frozen=True, omit_defaults=True):
-    """`current`: whether the node has had a complete round of the group's epoch. It says nothing about the lag."""
+    """A node that holds a read-only copy of a volume group.
+
+    `current` is whether the node has received a complete round in the group's epoch. It implies nothing about the lag.
+    """
 
     node_id: str
     current: bool = False
 
 
 class InSync(Struct, frozen=True):
-    """The mirrors that have every write which a durable response has acknowledged. It counts only in its `epoch`."""
+    """The mirrors that have every write acknowledged by a route with `durable_responses`. Valid only in `epoch`."""
 
     epoch: int
     version: int
@@ -174,11 +183,12 @@ class InSync(Struct, frozen=True):
 
 
 class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A planned move of a group.
+    """A planned move of a volume group to another writer.
 
     Attributes:
-        to: the next writer. For the reason `pool` it is the present one, which moves the data into its pool.
-        stage: the apps run while the data is `copying`. From `stopping` on, no task of the group gets a node.
+        to: the new writer. For the reason `pool`, this is the current writer, which moves the data into its storage
+            pool.
+        stage: the apps keep running during `copying`. From `stopping` on, none of the group's tasks is scheduled.
     """
 
     to: str
@@ -188,7 +198,7 @@ class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Setback(Struct, frozen=True, kw_only=True):
-    """Why the last handover was given up, or with `to` "", why none can begin. `at_s` is Unix time."""
+    """Why the last handover was abandoned or, if `to` is "", why none can start. `at_s` is Unix time."""
 
     to: str
     reason: HandoverReason
@@ -197,14 +207,15 @@ class Setback(Struct, frozen=True, kw_only=True):
 
 
 class Failover(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The writer is lost, and gets no further lease.
+    """A failover in progress: the writer is lost, and its lease will not be renewed.
 
     Attributes:
-        id: the log index at which it began.
-        ordered: whether a person has accepted the loss, however large.
-        to: the node that the person chose; "" for the newest copy.
-        problem: why no copy is promoted; "" while the leader waits for the end of the lease, or works on it.
-        lacks_copy: whether no node within reach has a complete copy, so that an order would not help either.
+        id: the log index at which the failover began.
+        ordered: whether a user has accepted the data loss, however large.
+        to: the node that the user chose; "" for the newest copy.
+        problem: why no copy is being promoted; "" while the leader is waiting for the lease to expire, or is promoting
+            a copy.
+        lacks_copy: whether no reachable node has a complete copy, so that even a manual failover would not help.
     """
 
     id: int
@@ -219,9 +230,10 @@ class Promotion(Struct, frozen=True, kw_only=True):
     """The result of a failover. Times are in Unix seconds.
 
     Attributes:
-        data_at_s: up to which time the copy had the data, by the old writer's clock.
-        lag_s: how far the copy was behind when the writer was last heard of. A machine that died lost no more.
-        most_lost_s: the same at the end of the lease, up to which a writer that was only cut off has served.
+        data_at_s: the time up to which the promoted copy had the data, by the old writer's clock.
+        lag_s: how far the copy was behind at the last contact with the writer. If the writer's machine died, no more
+            than this was lost.
+        most_lost_s: the lag at the end of the lease. A writer that was only partitioned may have served until then.
     """
 
     former: str
@@ -233,24 +245,26 @@ class Promotion(Struct, frozen=True, kw_only=True):
 
 
 class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Volumes that are copied and moved together. A group exists while it has copies or a handover.
+    """Volumes that are replicated and moved together. A group exists while it has copies or a handover.
 
     Attributes:
-        keys: by volume, the name of its data on mirrors. A volume keeps its key when groups are formed anew, and gets
-            another if data from elsewhere replaces its own. Rounds are sent only while all volumes are in the writer's
-            pool.
-        fence: `wanted` by the leader, and `armed` once the writer has confirmed that its kernel enforces the lease.
-            Only an armed group fails over by itself.
+        keys: for each volume, the name of its data on mirrors. A volume keeps its key when it is regrouped, and gets a
+            new key when other data replaces its own. Rounds are sent only while all volumes are in the writer's pool.
+        fence: `wanted` when the leader has requested the fence, and `armed` once the writer has confirmed that its
+            kernel enforces the lease. Only an armed group fails over automatically.
         unfenced: why the fence is off or cannot be armed.
-        lossless_databases: the apps that lost no acknowledged commit in `promotion`, whose times are of other files.
-        long_lease_s: the length of leases while the writer's daemon restarts; 0 otherwise.
+        lossless_databases: the apps that lost no acknowledged commit in `promotion`. The times in `promotion` then
+            apply only to other files.
+        long_lease_s: the lease duration while the writer's daemon restarts; otherwise 0.
         extended_at: the log index at which `long_lease_s` was set.
-        lag_bounds: by mirror, the seconds that its lag has not exceeded at any lease. A later leader knows from this
-            that the time without leases is no lag.
-        no_room: why the apps could start on no other node; "" if they could.
-        former_addresses: the addresses of the replicas that `promotion` has left behind. Their clients may still wait.
-        in_sync: as the writer has last recorded it. With durable responses, only these are promoted automatically.
-        kept_responses: whether `promotion` lost no write that a durable response had acknowledged.
+        lag_bounds: for each mirror, an upper bound in seconds on its lag at every lease renewal. This lets a later
+            leader know that the time without leases was not replication lag.
+        no_room: why the apps could not start on any other node; "" if they could.
+        former_addresses: the addresses of the replicas that `promotion` left behind, whose clients may still be
+            waiting.
+        in_sync: the in-sync mirrors, as last recorded by the writer. With durable responses, only these are promoted
+            automatically.
+        kept_responses: whether `promotion` kept every write that a durable response had acknowledged.
     """
 
     id: str
@@ -297,12 +311,12 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_stopping(self) -> bool:
-        """Whether a handover keeps the group's tasks from running."""
+        """Whether a handover currently prevents the group's tasks from running."""
         return self.handover is not None and self.handover.stage == "stopping"
 
 
 class DiscardedMirror(Struct, frozen=True, kw_only=True):
-    """The order to remove all snapshots that a node has under `key`. The row stays until the node has done so."""
+    """A request for a node to delete all its snapshots under `key`. The row is kept until the node has done so."""
 
     id: str
     key: str

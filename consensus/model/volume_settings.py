@@ -1,4 +1,4 @@
-"""Settings of local volumes: `volumes.*`."""
+"""The `volumes.*` cluster settings for local volumes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consensus.model.volume_group import LONGEST_MAX_LOSS_S, MOST_COPIES
 
 
 class VolumeSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Each field is a separate setting, whose description is for users.
+    """Volume settings. Each field is a separate setting with a user-facing description.
 
     The defaults for new volumes apply when a volume gets its first data, so a change never restarts an app.
     """

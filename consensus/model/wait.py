@@ -1,7 +1,7 @@
-"""Why a task that a node would take cannot start there yet.
+"""The reasons why a task cannot start yet, even though a suitable node exists.
 
-Programs decide by the types, users read the text that `sentence` makes of them. The types are stored since feature
-level 3; older versions stored only the text, from which older_messages.py recovers the type.
+Code branches on these types, and `sentence` formats them for users. The types are stored from feature level 3 on. Older
+versions stored only the text, from which older_messages.py recovers the type.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ _ROOM = f"{_WAITS_FOR}room on "
 
 
 class AwaitedApp(Struct, frozen=True, omit_defaults=True):
-    """A dependency that is not up: `ready` of `needed` replicas are `condition` ("started" or "healthy").
+    """An app dependency that is not up yet.
 
-    `needed` is 0 if no app has this name.
+    Only `ready` of the `needed` replicas meet `condition` ("started" or "healthy"). `needed` is 0 if the app does not
+    exist.
     """
 
     name: str
@@ -36,15 +37,15 @@ class AwaitsApps(Struct, frozen=True, tag="apps"):
 
 
 class AwaitsRoom(Struct, frozen=True, tag="room"):
-    """Less important tasks on `node_id` are being stopped to make room for this task."""
+    """Lower-priority tasks on `node_id` are being preempted to free capacity for this task."""
 
     node_id: str
 
 
 class AwaitsWriter(Struct, frozen=True, tag="writer", omit_defaults=True):
-    """Task `task_id` still writes to `volume`, and the two tasks must not write to it together.
+    """Task `task_id` is still writing to `volume`, which the two tasks must not write to concurrently.
 
-    `volume` is "" in reports of the node's agent, which compares containers and not volumes.
+    `volume` is "" in reports from the node's agent, which compares containers rather than volumes.
     """
 
     task_id: str
@@ -52,7 +53,7 @@ class AwaitsWriter(Struct, frozen=True, tag="writer", omit_defaults=True):
 
 
 class AwaitsPort(Struct, frozen=True, tag="port"):
-    """Task `task_id` still has `port` on the node that this task is for. Both have the node's network."""
+    """Task `task_id` still holds `port` on this task's node. Both tasks use the host network."""
 
     task_id: str
     port: str
@@ -65,7 +66,7 @@ class AwaitsDevice(Struct, frozen=True, tag="device"):
 
 
 class AwaitsMove(Struct, frozen=True, tag="move"):
-    """The last changes of `volume` are on their way to its next place."""
+    """The final changes to `volume` are still being transferred to its new location."""
 
     volume: str
 
@@ -80,7 +81,7 @@ Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice | Awai
 
 
 def sentence(wait: Wait, waiter: str = "") -> str:
-    """Return the message for users. `waiter` is the key of the waiting app or job, whose namespace is implied."""
+    """Format the reason for users. `waiter` is the key of the waiting app or job, whose namespace is omitted."""
     match wait:
         case AwaitsApps(apps):
             return _WAITS_FOR + "; ".join(_describe(app, waiter) for app in apps)

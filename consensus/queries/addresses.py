@@ -1,4 +1,4 @@
-"""Which addresses may become floating addresses, and which nodes may hold them. Pure."""
+"""Queries about floating IP addresses: which addresses are allowed, and which nodes may hold them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consensus.store.state import State
 
 
 def list_candidates(state: State, address: FloatingAddress) -> list[Node]:
-    """Return the members with the address's labels, whatever their status, sorted by id."""
+    """Return the nodes that match the address's node selector, regardless of status, sorted by id."""
     if address.suspended:
         return []
     wanted = address.node_selector.items()
@@ -18,12 +18,12 @@ def list_candidates(state: State, address: FloatingAddress) -> list[Node]:
 
 
 def is_willing(node: Node) -> bool:
-    """Return whether the node should hold addresses while another candidate could."""
+    """Return whether the node is a preferred holder: not draining, not in maintenance, and still a member."""
     return not (node.draining or node.maintenance or node.status is NodeStatus.LEFT)
 
 
 def list_departing(state: State, node_id: str) -> list[FloatingAddress]:
-    """Return the addresses that a provider routes to the node, and for which a willing candidate is ready."""
+    """Return the floating addresses that a cloud provider routes to this node and another node can take over."""
     return [
         row
         for _, row in sorted(state.addresses.items())
@@ -37,7 +37,10 @@ def _is_relief(node: Node) -> bool:
 
 
 def check_new_address(state: State, row: FloatingAddress) -> Refusal | None:
-    """Return why the state cannot take `row`. Whether another machine uses the address is for the nodes to find out."""
+    """Return a refusal if `row` cannot be added as a floating address, otherwise None.
+
+    The nodes check separately whether another machine already uses the address.
+    """
     for field, message in row.problems():
         return invalid(f"{field}: {message}")
     known = state.addresses.get(row.address)

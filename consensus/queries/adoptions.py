@@ -1,4 +1,4 @@
-"""Questions about the adoptions of compose projects."""
+"""Queries about adoptions, in which a stack takes over a running Docker Compose project and its data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from consensus.store.state import State
 
 
 def find_open_adoption(state: State, stack: str) -> Adoption | None:
-    """Return the adoption that has neither switched the traffic nor restored the project, while its node exists."""
+    """Return the stack's adoption in progress, or None.
+
+    An adoption is in progress until it has switched the traffic or restored the compose project, or its node is gone.
+    """
     for key in state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
         adoption = state.stack_deploys[key].adoption
         if adoption is not None and adoption.is_open and is_member(state, adoption.node_id):
@@ -21,12 +24,15 @@ def find_open_adoption(state: State, stack: str) -> Adoption | None:
 
 
 def list_adopting_deploys(state: State, node_id: str) -> list[StackDeploy]:
-    """Return the deploys with an open adoption on the node."""
+    """Return the deploys with an adoption in progress on the node."""
     return [state.stack_deploys[key] for key in state.find(lookups.OPEN_ADOPTIONS_BY_NODE, node_id)]
 
 
 def map_adopted_projects(state: State) -> dict[str, AdoptedProject]:
-    """Return the projects that stacks with services have replaced, by stack, while their nodes exist."""
+    """Return the compose projects that stacks have taken over, by stack.
+
+    Only stacks that still have services, and projects whose node is still a member, are included.
+    """
     # Below feature level 8, only the deploy recorded an adoption.
     rows = (state.stack_deploys[key] for key in state.find(lookups.SWITCHED_ADOPTIONS, ""))
     found = {row.stack: AdoptedProject(name=row.stack, node_id=row.adoption.node_id) for row in rows if row.adoption}
@@ -39,7 +45,7 @@ def has_services(state: State, stack: str) -> bool:
 
 
 def explain_adopting(state: State, stack: str) -> str:
-    """Return why the stack cannot be changed now; "" if no adoption prevents it."""
+    """Return an error message if an adoption in progress blocks changes to the stack, otherwise ""."""
     if find_open_adoption(state, stack) is None:
         return ""
     return (
@@ -53,7 +59,10 @@ def is_abandoned(row: StackDeploy) -> bool:
 
 
 def may_restart_project(state: State, stack: str, node_id: str) -> bool:
-    """Return whether the stack's containers are gone. They may have the project's ports, and write to its paths."""
+    """Return whether the original compose project can be restarted, because the stack's containers are gone.
+
+    While they exist, they may hold the project's ports and write to its paths.
+    """
     if has_services(state, stack):
         return False
     tasks = (state.tasks[key] for key in state.task_ids_by_node.get(node_id, ()))
@@ -62,7 +71,7 @@ def may_restart_project(state: State, stack: str, node_id: str) -> bool:
 
 
 def describe_awaited_step(row: StackDeploy) -> str:
-    """Return what a deploy waits for at the node of its project; "" if nothing."""
+    """Describe the adoption step that a deploy is waiting for on the project's node, or return ""."""
     adoption = row.adoption
     if adoption is None or not adoption.is_open:
         return ""

@@ -1,4 +1,4 @@
-"""Makes the stored alerts equal the problems that were observed. Pure."""
+"""Reconciles stored alerts with observed problems, by computing the commands that raise and resolve alerts."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ from consensus.store.tables import find_resource_namespace
 
 
 class Problem(Struct, frozen=True):
-    """The content of an alert.
+    """An observed problem: the desired content of an alert.
 
     Attributes:
-        headline: the beginning of `message`, if a change in it is news that must not wait for a refresh.
+        headline: a prefix of `message`. A change in this prefix updates the alert immediately, without waiting for a
+            refresh.
     """
 
     severity: Severity
@@ -35,7 +36,10 @@ def match_alerts(
     *,
     refresh: bool = True,
 ) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Make the alerts of `kinds` equal `problems`, which are by kind and subject, as `match_alert` does for one."""
+    """Yield the commands that reconcile all alerts of `kinds` with `problems`, keyed by (kind, subject).
+
+    See `match_alert` for the rules.
+    """
     raised = {(kind, alert.topic[1]) for kind in kinds for alert in state.list_alerts(kind)}
     for kind, subject in sorted(raised | problems.keys()):
         yield from match_alert(state, kind, subject, problems.get((kind, subject)), wall_s, refresh=refresh)
@@ -44,13 +48,14 @@ def match_alerts(
 def match_alert(
     state: State, kind: AlertKind, subject: str, problem: Problem | None, wall_s: float, *, refresh: bool = True
 ) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Make one alert equal `problem`; None resolves it. `wall_s` is Unix time.
+    """Yield the commands that reconcile one alert with `problem`. None resolves the alert.
 
-    If the problem becomes critical, a new alert replaces the old one. A raised alert does not become less severe.
-    Without `refresh`, its message changes only with the problem's headline, which saves entries of the log.
+    If the problem becomes critical, a new alert replaces the old one. An alert's severity is never lowered. Without
+    `refresh`, the message is updated only when the problem's headline changes, which saves log entries. `wall_s` is
+    Unix time.
     """
     if problem and state.clones and state.is_restore_test(find_resource_namespace(state, problem.resource) or ""):
-        problem = None  # The test's own result reports it.
+        problem = None  # The restore test's own result reports the problem.
     alert = state.alerts.get(kind.id_of(subject))
     critical = problem is not None and problem.severity is Severity.CRITICAL
     if alert is not None and (problem is None or (critical and alert.severity is not Severity.CRITICAL)):
@@ -73,7 +78,7 @@ def match_alert(
 
 
 def resolve_alerts(state: State, kinds: Iterable[AlertKind], *, kept: Container[str]) -> list[ResolveAlert]:
-    """Resolve the alerts of `kinds` whose subjects are not among `kept`."""
+    """Return the commands that resolve the alerts of `kinds` whose subjects are not in `kept`."""
     alerts = (alert for kind in kinds for alert in state.list_alerts(kind))
     return [ResolveAlert(alert.id) for alert in alerts if alert.topic[1] not in kept]
 
@@ -88,7 +93,10 @@ def raise_alert(
     message: str,
     wall_s: float,
 ) -> RaiseAlert:
-    """`subject` is the name of an app or a node, or "" for the whole cluster. `wall_s` is Unix time."""
+    """Return the command that raises an alert.
+
+    `subject` is the name of an app or node, or "" for the whole cluster. `wall_s` is Unix time.
+    """
     alert = Alert(id=kind.id_of(subject), severity=severity, resource=resource, message=message, created_at_s=wall_s)
     if state.feature_level >= ALERT_KINDS_SINCE.get(kind, FIELDS_SINCE[Alert, "kind"]):
         alert = replace(alert, kind=kind, subject=subject)

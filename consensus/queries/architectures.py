@@ -1,7 +1,7 @@
-"""Data that changes its CPU architecture. Pure.
+"""Warns when a volume move or a restore puts data on a node with a different CPU architecture.
 
-A database's files need not be portable. PostgreSQL's trigram indexes, for one, depend on whether `char` is signed, and
-silently miss rows after a move between x86-64 and arm64.
+Database files are not always portable. For example, PostgreSQL's trigram indexes depend on whether `char` is signed,
+and silently miss rows after a move between x86-64 and arm64.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ _ADVICE = "database files may not be portable, so run `REINDEX DATABASE` in Post
 
 
 def find_architecture(state: State, node_id: str | None) -> str:
-    """Return "" if it is unknown."""
+    """Return the node's CPU architecture, or "" if it is unknown."""
     node = state.nodes.get(node_id or "")
     return "" if node is None else architecture(node.facts.architecture)
 
 
 def is_foreign(state: State, writer: str | None, node_id: str) -> bool:
-    """Return whether two nodes are known to differ in their architectures."""
+    """Return whether two nodes are known to have different CPU architectures."""
     own, other = find_architecture(state, writer), find_architecture(state, node_id)
     return bool(own and other) and own != other
 
 
 def has_database(state: State, volumes: Iterable[str], specs: Iterable[WorkloadSpec]) -> bool:
-    """Return whether PostgreSQL uses the volumes, which `specs` mount."""
+    """Return whether PostgreSQL uses the volumes. `specs` are the workloads that mount them."""
     names = (repository(spec.image).rpartition("/")[2] for spec in specs)
     return any(map(POSTGRES_IMAGES.fullmatch, names)) or any(list_volume_databases(state, name) for name in volumes)
 
@@ -48,7 +48,11 @@ def warn_of_move(state: State, volumes: Collection[str], writer: str | None, nod
 
 
 def warn_of_restore(point: RecoveryPoint, list_targets: Callable[[str], Iterable[str]]) -> Iterator[str]:
-    """`list_targets` returns the architectures on which a volume may be restored. Dumps are portable."""
+    """Yield warnings for volumes that may be restored on a different architecture than they were written on.
+
+    `list_targets` returns the architectures on which a volume may be restored. Dumps are portable, and cause no
+    warning.
+    """
     changes: dict[tuple[str, str], set[str]] = defaultdict(set)
     for entry in point.volumes:
         for target in list_targets(entry.name) if entry.architecture and not (entry.dump or entry.host_path) else ():

@@ -1,4 +1,4 @@
-"""With which rights a version of a secret or config file was written. Pure."""
+"""Determines the permission level with which a version of a secret or config file was written."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ def get_version(state: State, row: Versioned, number: int = 0) -> SecretVersion 
 
 
 def find_author_rights(state: State, row: Versioned, number: int = 0) -> AuthorRights:
-    """Versions from before feature level 6 have only their author's name, so that user's present rights count."""
+    """Return the permission level of a version's author.
+
+    Versions from before feature level 6 record only the author's name, so that user's current permissions are used.
+    """
     version = get_version(state, row, number)
     if version.author_rights is not None:
         return version.author_rights

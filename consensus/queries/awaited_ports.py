@@ -16,16 +16,16 @@ _NONE = ComingPorts()
 
 
 class AwaitedPorts(Struct, frozen=True, kw_only=True):
-    """Container ports that clients from outside use.
+    """The container ports that external clients use, and that the node waits for a replica to open.
 
     Attributes:
-        replica: the name of the replica, for messages.
-        tcp: the ports of the routes, or without routes the published ones.
-        udp: without routes, the published UDP ports.
-        is_routed: whether they are those of routes, which must all listen. Of published ports one is enough, because
-            programs often use only some of them.
-        holds_traffic: false for a spec that an earlier version stored. Its replicas have served without these ports,
-            for example other apps at another port, so a closed port is only reported.
+        replica: the replica's name, for messages.
+        tcp: the target ports of the routes or, if there are no routes, the published TCP ports.
+        udp: the published UDP ports, if there are no routes.
+        is_routed: whether the ports are route targets, which must all be open. For published ports, one open port is
+            enough, because programs often use only some of them.
+        holds_traffic: false for a spec that an earlier version stored. Its replicas may have served without these
+            ports, for example other apps on another port, so a closed port is only reported.
     """
 
     replica: str
@@ -36,7 +36,7 @@ class AwaitedPorts(Struct, frozen=True, kw_only=True):
 
 
 def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
-    """Return the ports that the task's node waits for; None if there are none."""
+    """Return the ports that the node waits for before the task gets requests, or None if there are none."""
     if task.run or state.feature_level < MEASURED_STATES:
         return None
     spec = state.specs[task.app, task.revision]
@@ -54,6 +54,6 @@ def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
 
 
 def moves_route(before: AppSpec, after: AppSpec) -> bool:
-    """Return whether a route of both specs leads to a port in `after` that no route has used before."""
+    """Return whether an update points an existing route at a port that no route used before."""
     untried = after.routed_ports - before.routed_ports
     return any(route.key in before.route_keys and after.port_of(route) in untried for route in after.routes)

@@ -1,4 +1,4 @@
-"""The recorded check of a stack's recovery points, in the words that the API and the alerts share. Pure."""
+"""Summarizes the stored results of backup integrity checks, for both the API and alerts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _MAX_LISTED = 3
 
 
 def get_point_status(row: StackBackup, point: str) -> tuple[CheckStatus, str]:
-    """Return the result for one recovery point, and what is wrong with it."""
+    """Return the check status of one recovery point, and a description of any damage."""
     report = row.check.report
     if point in report.damaged:
         return "damaged", report.damaged[point]
@@ -25,7 +25,10 @@ def get_point_status(row: StackBackup, point: str) -> tuple[CheckStatus, str]:
 
 
 def get_stack_status(row: StackBackup) -> CheckStatus:
-    """Known damage outlasts a failed check, but a pass does not."""
+    """Return the overall check status of a stack's backups.
+
+    If the latest check could not be completed, earlier damage is still reported, but an earlier pass is not.
+    """
     if row.check.report.damaged or (row.lost is not None and not row.check.error):
         return "damaged"
     if row.last_good is not None:
@@ -34,13 +37,13 @@ def get_stack_status(row: StackBackup) -> CheckStatus:
 
 
 def has_testable_backup(state: State, stack: str) -> bool:
-    """Return whether a user can request a restore test. A damaged backup counts, so that the test reports it."""
+    """Return whether the stack has a backup for a restore test. A damaged one counts, so that the test reports it."""
     row = get_stack_backup(state, stack)
     return row.last_good is not None or (row.lost is not None and state.feature_level >= RECORDED_CHECKS)
 
 
 def explain_unchecked(state: State, row: StackBackup) -> str:
-    """Return why the stack's backups have no current check; "" if they have one, or if there are none."""
+    """Return why the stack's backups have no current check result, or "" if they have one or none exist."""
     if row.check.error:
         return f"the recovery points are not checked: {row.check.error}"
     if row.last_good is None or row.last_good.point in row.check.report.points:
@@ -51,7 +54,10 @@ def explain_unchecked(state: State, row: StackBackup) -> str:
 
 
 def describe_damage(row: StackBackup) -> str:
-    """Describe the damaged points, except for the last good backup, whose loss makes the stack's status `failed`."""
+    """Return a message about the stack's damaged recovery points, or "" if there are none.
+
+    Damage to the last good backup is left out, because it is reported as the stack's status `failed`.
+    """
     damaged, stack = row.check.report.damaged, row.stack
     points = sorted((each for each in damaged if row.lost is None or each != row.lost.result.point), reverse=True)
     if not points:

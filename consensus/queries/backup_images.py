@@ -1,4 +1,4 @@
-"""The images that a recovery point needs or lacks, and how a restore does without one. Pure."""
+"""Queries about the container images that a stack backup needs or lacks, with advice for missing ones."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def name_gap(image: str) -> str:
 
 
 def list_outside_images(contents: StackContents) -> list[str]:
-    """Return the images of the contents that are not from the cluster's own registry."""
+    """Return the images used in the backup contents that are not from the cluster's own registry."""
 
     def is_held(image: str) -> bool:
         if digest_in(image):
@@ -37,7 +37,7 @@ def list_images(specs: Iterable[AppSpec | JobSpec]) -> list[str]:
 
 
 def describe_gaps(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
-    """Return a warning for everything that the point lacks, if the stack is restored with these outside images."""
+    """Return a warning for everything missing from the recovery point. `images` are the external images needed."""
     stored = {each.name for each in point.engine_images}
     # Otherwise the nodes had no container engine, or `uncovered` has all images.
     missing = [each for each in images if each not in stored] if stored or not point.covers_images else []
@@ -46,9 +46,9 @@ def describe_gaps(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
 
 
 def advise_other_image(state: State, stack: str) -> str:
-    """Return how to get around a missing image while a restore needs it; "" if a deploy is the way.
+    """Return advice for a restore that is blocked by a missing image, or "" if a normal deploy can fix it.
 
-    Once the data is in place, a second restore would drop the commits that the first one has replayed.
+    Once the data is in place, a second restore would discard the commits that the first has replayed.
     """
     row = find_newest_restore(state, stack)
     if row is None or not (row.is_holding or (not row.status.is_final and row.status is not RestoreStatus.STARTING)):

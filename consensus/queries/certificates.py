@@ -1,13 +1,13 @@
-"""Which certificate serves a domain. Pure.
+"""Selects the TLS certificate that serves a domain.
 
-`tls: auto` means, in this order:
+`tls: auto` uses the first of the following that exists:
 
-1. the uploaded certificate that has the domain as its name, in the namespace of the app;
-2. another uploaded certificate of that namespace that is valid for the domain, the one that expires last;
-3. the certificate that the leader obtains for the domain.
+1. an uploaded certificate in the app's namespace whose name is the domain;
+2. the latest-expiring uploaded certificate in that namespace that is valid for the domain;
+3. the certificate that the leader obtains automatically for the domain.
 
-The domain of the dashboard and the API skips step 2, and its namespace is the default one. So only a certificate with
-the domain as its name can serve it, and only admins may upload that name.
+The domain of the dashboard and the API uses the default namespace and skips step 2. An uploaded certificate can
+therefore serve that domain only if it is named after it, and only admins may upload such a certificate.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from consensus.store.tables import list_keys_by_name
 
 
 class CertificateChoice:
-    """Finds certificates by domain. Make one for each new version of the table."""
+    """An index for finding certificates by domain. Create a new one whenever the certificates table changes."""
 
     def __init__(self, certificates: Mapping[str, Certificate]) -> None:
         self._named: dict[tuple[str, str], str] = {}
@@ -46,10 +46,10 @@ class CertificateChoice:
     def find_uploaded(self, namespace: str, domain: str, tls: str) -> str | None:
         """Return the key of the uploaded certificate that a route of an app in `namespace` uses.
 
-        None if there is none, or if `tls` is `off`.
+        Returns None if there is no such certificate, or if `tls` is `off`.
 
         Args:
-            tls: of the route: `auto`, `off` or the name of a certificate.
+            tls: the route's setting: `auto`, `off` or the name of a certificate.
         """
         if tls == OFF:
             return None
@@ -63,7 +63,10 @@ class CertificateChoice:
         )
 
     def find_key(self, namespace: str, domain: str, tls: str) -> str | None:
-        """Return the key of the certificate that a route uses. It may not be issued yet. The arguments are as above."""
+        """Return the key of the certificate that a route uses, which may not have been issued yet.
+
+        The arguments are the same as for `find_uploaded`.
+        """
         return self.find_uploaded(namespace, domain, tls) or (self.find_obtained(domain) if tls == AUTO else None)
 
     def find_api_key(self, domain: str) -> str | None:
@@ -76,7 +79,7 @@ class CertificateChoice:
 
 
 def make_choice(state: State, domain: str, routes: Iterable[HttpRoute]) -> CertificateChoice:
-    """Return a choice that reads only the certificates which may serve `domain` with these routes."""
+    """Return an index of only the certificates that could serve `domain` with these routes."""
     names = {domain, *(short(route.tls) for route in routes)}
     keys = [key for name in names for key in list_keys_by_name(state, "certificates", name)]
     keys += state.find(lookups.CERTIFICATES_BY_DOMAIN, domain, wildcard_of(domain))
@@ -95,8 +98,10 @@ def exists(state: State, namespace: str, tls: str) -> bool:
 
 
 def map_wanted_domains(state: State, choice: CertificateChoice) -> Mapping[str, str]:
-    """Return the domains for which the leader obtains certificates, with the namespace of the first app that has
-    them."""
+    """Return the domains for which the leader must obtain certificates.
+
+    Each domain maps to the namespace of the first app that uses it.
+    """
     domains: dict[str, str] = {}
     for domain, apps in state.apps_by_domain.items():
         for app in sorted(apps):
@@ -123,9 +128,10 @@ def list_used_keys(state: State, choice: CertificateChoice) -> frozenset[str]:
 
 
 def list_dependents(state: State, row: Certificate) -> list[str]:
-    """Return the apps whose routes need the certificate, and would have none without it; also the API, if it does.
+    """Return the apps that would be left without a certificate if this one were deleted.
 
-    Routes with `tls: auto` do not need an uploaded one, because the leader obtains another.
+    The API is listed too if it depends on the certificate. Routes with `tls: auto` do not depend on an uploaded
+    certificate, because the leader would obtain another.
     """
     name = short(row.name)
     apps = {*state.apps_by_domain.get(name, ()), *state.find(lookups.APPS_BY_CERTIFICATE, (row.namespace, name))}

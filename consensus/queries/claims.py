@@ -1,6 +1,7 @@
-"""What each long operation claims in its present stage. Claims are derived from the operations' rows, so none leaks.
+"""Computes claims: the volumes, apps and nodes that each long-running operation is currently using.
 
-`operations.py` decides which claims conflict.
+Claims act as locks between operations such as backups, deploys and restores. They are derived from the operations' own
+rows rather than stored, so a claim can never leak. `operations.py` decides which claims conflict.
 """
 
 from __future__ import annotations
@@ -32,9 +33,9 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 CLUSTER = ""
-"""In place of a stack, for operations on the whole cluster."""
+"""The placeholder stack name for operations on the whole cluster."""
 CLAIM_TABLES = ("alerts", "databases", "live_copies", "operations", "runs", "secrets", "volume_groups")
-"""The tables that claims are derived from, besides those of apps, nodes, deploys and restores."""
+"""The tables that claims are derived from, in addition to the tables of apps, nodes, deploys and restores."""
 
 
 class Scope(Struct, frozen=True, kw_only=True):
@@ -49,15 +50,15 @@ class Scope(Struct, frozen=True, kw_only=True):
 
 
 class Claim(Struct, frozen=True, kw_only=True):
-    """A long operation in its present stage.
+    """The claim of a long-running operation in its current stage.
 
     Attributes:
-        id: the key of its row.
-        title: such as ``the migration migrate``.
-        fact: a clause for refusals, if "`title` is in progress" does not fit.
-        wait: the command that waits for its end; "" if there is none.
-        cancel: the command that ends it; "" if there is none.
-        since_s: when it began, in Unix seconds.
+        id: the key of the operation's row.
+        title: a description for messages, such as ``the migration migrate``.
+        fact: the text for refusals, if the default "`title` is in progress" does not fit.
+        wait: the CLI command that waits for the operation to end; "" if there is none.
+        cancel: the CLI command that ends the operation; "" if there is none.
+        since_s: when the operation began, in Unix seconds.
     """
 
     activity: Activity
@@ -71,7 +72,7 @@ class Claim(Struct, frozen=True, kw_only=True):
     scope: Scope = Scope()
 
     def describe(self) -> str:
-        """Return what follows "waiting for"."""
+        """Describe the operation, for use after "waiting for" in a message."""
         return f"{self.title} (`{self.cancel}` ends it)" if self.cancel else self.title
 
     def explain_refusal(self) -> str:
@@ -84,7 +85,7 @@ class Claim(Struct, frozen=True, kw_only=True):
 
 
 def list_claims(state: State, stack: str, activities: Collection[Activity] = frozenset(Activity)) -> Iterator[Claim]:
-    """Yield the claims in a namespace that have one of `activities`, in the same order on all nodes."""
+    """Yield a namespace's claims whose activity is in `activities`, in the same order on all nodes."""
     for derive, yields in _SOURCES.items():
         if any(each in activities for each in yields):
             yield from (claim for claim in derive(state, stack) if claim.activity in activities)
@@ -99,18 +100,21 @@ def list_node_stacks(state: State, node_id: str) -> list[str]:
 
 
 def is_alive(state: State, row: Operation) -> bool:
-    """Return whether the daemon that runs the operation still exists."""
+    """Return whether the daemon process that started the operation is still running."""
     return not is_away(state, row.driver) and state.nodes[row.driver].boot_id == row.boot_id
 
 
 def list_operations(state: State, stack: str) -> list[Operation]:
-    """Return the rows of a namespace's operations, the oldest first."""
+    """Return the `Operation` rows of a namespace, oldest first."""
     rows = (state.operations[key] for key in state.get_members(lookups.OPERATIONS_BY_STACK, stack))
     return sorted(rows, key=lambda row: (row.since_s, row.id))
 
 
 def list_migration_volumes(state: State, task: Task) -> frozenset[str]:
-    """Return the volumes of a migration and its dependencies; without declared dependencies, all of the namespace."""
+    """Return the volumes of a data migration and of the apps that it depends on.
+
+    If the migration declares no dependencies, all volumes in the namespace are returned.
+    """
     owner, spec = _find_owner(state, task), state.resolve_spec(task)
     direct = state.jobs[owner].spec.depends_on if owner in state.jobs else spec.depends_on
     if owner != task.app and owner in state.apps:
@@ -135,7 +139,7 @@ def list_app_volumes(state: State, app: str) -> frozenset[str]:
 def make_restore_scope(state: State, row: Restore) -> Scope:
     volumes = {restores.find_volume_key(state, row.stack, each.name) for each in row.volumes}
     volumes.update(each.origin for each in row.volumes if each.source == "snapshot")
-    # The swap also needs the nodes of the present data, which an undo returns to.
+    # The swap also needs the nodes that hold the current data, which an undo goes back to.
     nodes = frozenset(each.node_id for each in row.volumes if each.node_id) | _list_homes(state, volumes)
     nodes |= {each.node_id for each in row.paths}
     return Scope(volumes=frozenset(volumes), nodes=nodes)
@@ -177,7 +181,7 @@ def _claim_restores(state: State, stack: str) -> Iterator[Claim]:
 
 
 def _claim_undo_data(state: State, stack: str) -> Iterator[Claim]:
-    """The data that a restore has replaced is on one node, and has no replicas."""
+    """Claim the node that holds the data replaced by a restore, as an undo needs that unreplicated data."""
     if (row := restores.find_undoable(state, stack)) is None or restores.explain_no_undo(state, row):
         return
     for each in row.volumes:
@@ -211,7 +215,10 @@ def _claim_upgrades(state: State, stack: str) -> Iterator[Claim]:
 
 
 def _claim_loads(state: State, stack: str) -> Iterator[Claim]:
-    """A load outlasts its request. One on a lost node claims nothing, so that the volume can be recovered."""
+    """Claim the volumes into which a database dump is being loaded, which can outlast the API request.
+
+    A load on a lost node claims nothing, so that the volume can be recovered.
+    """
     for copy in map(state.live_copies.__getitem__, state.find(lookups.LOADING_COPIES, True)):
         volume = state.volumes.get(copy.volume)
         if volume is None or copy.load is None or (volume.namespace, volume.node_id) != (stack, copy.node_id):
@@ -246,7 +253,8 @@ def _claim_operations(state: State, stack: str) -> Iterator[Claim]:
 
 def _claim_migrations(state: State, stack: str) -> Iterator[Claim]:
     for task, title, cancel in _list_migrations(state, stack):
-        # A move or an update of a volume that nothing uses takes nothing away, and the migration may be waiting for it.
+        # Unused volumes are not claimed: moving or updating them disrupts nothing, and the migration may be waiting for
+        # exactly that.
         volumes = (key for key in list_migration_volumes(state, task) if _is_in_use(state, key))
         yield Claim(
             activity=Activity.MIGRATION,
@@ -305,7 +313,11 @@ def _claim_moves(state: State, stack: str) -> Iterator[Claim]:
 
 
 def _claim_deploys(state: State, stack: str) -> Iterator[Claim]:
-    """What waits for a person claims nothing: that may take days, in which the stack needs its backups."""
+    """Claim the stack for its running deploy and rollouts.
+
+    A rollout that is waiting for a user claims nothing, because that may take days, during which the stack still needs
+    backups.
+    """
     rollouts = [state.deployments[key] for key in state.find(lookups.ACTIVE_ROLLOUTS, stack)]
     row = find_open_deploy(state, stack)
     own = set() if row is None else {each.deployment_id for each in row.changes}
@@ -332,7 +344,7 @@ def _claim_deploys(state: State, stack: str) -> Iterator[Claim]:
 
 
 def _claim_pending_deploy(state: State, stack: str) -> Iterator[Claim]:
-    """Claim an open deploy whose remaining work would be lost if a settings change superseded it."""
+    """Claim a deploy in progress whose remaining work would be lost if a settings change superseded it."""
     row = find_open_deploy(state, stack)
     if row is None or row.status is StackDeployStatus.FINISHING:
         return
@@ -356,14 +368,20 @@ def _awaits_person(rollout: Deployment) -> bool:
 
 
 def _is_replacing(rollout: Deployment) -> bool:
-    """Return whether the app's stored spec may not be the code that last wrote its data. Trials may take days."""
+    """Return whether a rollout is replacing replicas, so the stored spec may not be the code that wrote the data.
+
+    The trial phases of other strategies, such as canary, do not count, because they may take days.
+    """
     if rollout.status is not DeploymentStatus.IN_PROGRESS or rollout.promoted or _awaits_person(rollout):
         return False
     return rollout.step == 0 or isinstance(rollout.strategy, RollingUpdate | Simple)
 
 
 def _claim_helm_changes(state: State, stack: str) -> Iterator[Claim]:
-    """A release's secret names the daemon that runs its change, which ends with that daemon."""
+    """Claim the apps of Helm releases that are being changed.
+
+    The release's secret names the daemon that is running the change, and the change ends if that daemon stops.
+    """
     for secret in map(state.secrets.__getitem__, state.find(lookups.HELM_CHANGES, stack)):
         node_id, _, boot_id = secret.labels.get("node", "").partition("/")
         node, name = state.nodes.get(node_id), short(secret.name).removeprefix(RELEASE_PREFIX)
@@ -452,4 +470,6 @@ _SOURCES: Mapping[Callable[[State, str], Iterator[Claim]], tuple[Activity, ...]]
     _claim_backups: (Activity.BACKUP,),
     _claim_reboot: (Activity.REBOOT,),
 }
-"""Each function with the activities that it yields. Messages name the first claim, so the most specific come first."""
+"""Maps each claim function to the activities that it yields. Messages name the first claim, so the most specific come
+first.
+"""

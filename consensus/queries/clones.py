@@ -1,4 +1,4 @@
-"""Questions about clones of stacks, and restore tests. Pure."""
+"""Queries about stack clones and restore tests, which restore a backup into a separate namespace."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _RETRY_SKIPPED_S = 86_400.0
 
 
 def is_in_use(state: State, namespace: str) -> bool:
-    """Return whether the namespace has workloads, volumes or an open restore."""
+    """Return whether the namespace has workloads, volumes or a restore in progress."""
     has_rows = any(list_keys(state, table, namespace) for table in ("apps", "jobs", "volumes"))
     return has_rows or find_open_restore(state, namespace) is not None
 
@@ -30,12 +30,12 @@ def is_occupied(state: State, namespace: str) -> bool:
 
 
 def has_ended(state: State, clone: Clone) -> bool:
-    """Return whether the clone is left over from a restore test."""
+    """Return whether the clone is left over from a restore test that has ended."""
     return clone.is_test and get_stack_backup(state, clone.source).tests.namespace != clone.namespace
 
 
 def compute_test_due_s(state: State, row: StackBackup, now_s: float) -> float:
-    """Return the Unix time of the stack's next scheduled restore test; infinity for never."""
+    """Return the Unix time of the stack's next scheduled restore test, or infinity if none is scheduled."""
     policy, tests = state.backup_policy, row.tests
     if (
         policy is None
@@ -52,6 +52,6 @@ def compute_test_due_s(state: State, row: StackBackup, now_s: float) -> float:
         return math.inf
     since_s = policy.created_at_s if tests.ended_at_s is None else tests.ended_at_s
     if since_s > now_s + _RETRY_SKIPPED_S:
-        return now_s  # A clock was ahead.
+        return now_s  # The stored time came from a clock that was ahead.
     due_s = next_due_s(policy.settings.verify_schedule, policy.settings.time_zone, since_s)
     return min(due_s, since_s + _RETRY_SKIPPED_S) if tests.last and tests.last.status == "skipped" else due_s

@@ -1,4 +1,8 @@
-"""Keeps what users of single namespaces write off the process engine, where it would run as the daemon's user. Pure."""
+"""Determines which workloads are confined, meaning kept off the process engine.
+
+The process engine runs workloads without containers, as the daemon's own user. Workloads written by users who are
+limited to some namespaces must not get that access.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,15 @@ from consensus.store.state import State
 
 
 def confines(state: State, reach: frozenset[str] | None) -> bool:
-    """Return whether an app or job becomes confined that a user with rights in the namespaces `reach` writes; None:
-    all."""
+    """Return whether an app or job becomes confined when a user with this permission scope writes it.
+
+    `reach` is the set of namespaces in which the user has permission, or None for all.
+    """
     return reach is not None and state.feature_level >= CONFINED_WORKLOADS
 
 
 def is_confined(state: State, owner: str) -> bool:
-    """Return whether the tasks of `owner` are confined: an app, a job, or a deployment with hooks."""
+    """Return whether the tasks of `owner`, which is an app, a job or a deployment with hooks, are confined."""
     deployment = state.deployments.get(owner)
     row = state.apps.get(owner if deployment is None else deployment.app) or state.jobs.get(owner)
     return row is not None and row.confined

@@ -1,4 +1,7 @@
-"""Questions about the copies of volumes' data, and the words for users about them. Pure."""
+"""Queries about the copies of a volume's data on the nodes, and user-facing descriptions of them.
+
+A live copy is the data that containers use. A kept copy is replaced data that is retained for recovery.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from consensus.store.state import State
 
 
 def records_copies(state: State) -> bool:
-    """Return whether the cluster has records of copies, which it has once all nodes are upgraded."""
+    """Return whether the cluster tracks volume copies, which it does once all nodes are upgraded."""
     return state.feature_level >= VOLUME_COPIES
 
 
@@ -24,19 +27,22 @@ def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy |
 
 
 def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
-    """Return the live copies of a volume on all nodes, by node."""
+    """Return the live copies of a volume on all nodes, ordered by node."""
     return [state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_VOLUME, volume)]
 
 
 def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
-    """Return the kept copies of a volume, and of earlier volumes with its name, the most recently kept first."""
+    """Return the kept copies of a volume and of earlier volumes with the same name, newest first."""
     name = volume.namespace, short(volume.name)
     copies = (state.kept_copies[key] for key in state.find(lookups.KEPT_COPIES_BY_VOLUME, name))
     return sorted(copies, key=lambda copy: (-copy.kept_at_s, copy.id))
 
 
 def list_full_volumes(state: State) -> list[tuple[str, str]]:
-    """Return the (volume, node id) of each alert about a full volume, sorted. Their subjects are those of `live_id`."""
+    """Return the sorted (volume, node id) pairs of all alerts about full volumes.
+
+    The alerts' subjects have the format of `live_id`.
+    """
     parts = (alert.topic[1].partition("@") for alert in state.list_alerts(AlertKind.VOLUME_FULL))
     return sorted((volume, node_id) for volume, _, node_id in parts)
 
@@ -52,7 +58,7 @@ def is_away(state: State, node_id: str) -> bool:
 
 
 def list_active_users(state: State, volume: str) -> list[Task]:
-    """Return the tasks that mount a volume, without those of finished runs.
+    """Return the tasks that mount a volume, excluding the tasks of finished runs.
 
     An ended attempt of an unfinished run counts, because the next attempt is about to start.
     """
@@ -64,12 +70,12 @@ def list_active_users(state: State, volume: str) -> list[Task]:
 
 
 def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
-    """Return the tasks that must be stopped before the volume gets other data on `node_id`.
+    """Return the tasks that must be stopped before the volume's data is replaced on `node_id`.
 
-    Tasks that only wait for data which is missing, or whose node was removed, need not be stopped.
+    Tasks that are only waiting for missing data, or for data on a removed node, need not be stopped.
     """
     if not records_copies(state):
-        # Older nodes count finished runs, too, and all nodes must apply a command alike.
+        # Older nodes also count finished runs, and all nodes must apply a command identically.
         return state.list_volume_users(volume.name)
     users, home = list_active_users(state, volume.name), volume.node_id
     if home is None:
@@ -83,7 +89,7 @@ def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> li
 
 
 def list_standby_nodes(state: State, volume: Volume) -> list[str]:
-    """Return the nodes within reach whose copy of a volume could be promoted, as far as the state tells."""
+    """Return the reachable nodes whose mirror of the volume could be promoted, according to the state."""
     group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
     if group is None or (group.failover is not None and group.failover.lacks_copy):
         return []
@@ -93,7 +99,7 @@ def list_standby_nodes(state: State, volume: Volume) -> list[str]:
 
 
 def suggest_promotion(state: State, volume: Volume) -> str:
-    """Return the way to go on with a copy on another node; "" if none is within reach."""
+    """Return advice on promoting a mirror on another node, or "" if no mirror is reachable."""
     nodes = list_standby_nodes(state, volume)
     if not nodes:
         return ""
@@ -102,7 +108,7 @@ def suggest_promotion(state: State, volume: Volume) -> str:
 
 
 def describe_reason(copy: KeptCopy) -> str:
-    """Say why a copy is not in use."""
+    """Describe why a kept copy is not in use."""
     if copy.base is not None:
         return f"the volume failed over; {describe_comparison(copy)}"
     if copy.undo is not None and copy.undo.is_partial:
@@ -111,7 +117,7 @@ def describe_reason(copy: KeptCopy) -> str:
 
 
 def describe_kept(copy: KeptCopy) -> str:
-    """Announce a kept copy, and give the commands that deal with it."""
+    """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
     name, rest = short(copy.volume), f"-n {copy.namespace}"
     return (
         f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_reason(copy)}):"
@@ -122,8 +128,10 @@ def describe_kept(copy: KeptCopy) -> str:
 
 
 def describe_absent(state: State, volume: Volume) -> str:
-    """Return what a restore, a reset or a deletion does to the volume's data on a node that is away; "" if it is
-    not."""
+    """Explain what a restore, reset or deletion means for the volume's data on an unreachable node.
+
+    Returns "" if the volume has no data on such a node.
+    """
     home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
     if volume.type != "local" or home is None or not is_away(state, home):
         return ""

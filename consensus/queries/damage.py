@@ -1,4 +1,4 @@
-"""Which nodes have damaged data of a volume, as their pools report it, and the alerts about that. Pure."""
+"""Computes alerts about corrupted volume data from the reports of the nodes' storage pools."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ from consensus.store.state import State
 
 KINDS = AlertKind.VOLUME_DAMAGED, AlertKind.POOL_DAMAGED
 LEAST_ALERT_S = 60.0
-"""How long the alert about a replica lasts at least. A small one is rebuilt before the receivers are notified."""
+"""The minimum duration of an alert about a damaged mirror.
+
+Without it, a small mirror would be rebuilt before the alert receivers are notified.
+"""
 
 
 def explain_delayed_rebuild(state: State, group: VolumeGroup, volume: str, node_id: str) -> str:
-    """Return why the damaged replica on `node_id` gets no full copy now; "" if it does."""
+    """Return why the damaged mirror on `node_id` cannot be rebuilt now, or "" if it can."""
     if is_damaged(state, [volume], group.writer):
         return f"the data on node {group.writer} is damaged, too"
     is_needed = is_gated(state, group) and requires_mirror(state, group.namespace)
@@ -31,7 +34,7 @@ def explain_delayed_rebuild(state: State, group: VolumeGroup, volume: str, node_
 
 
 def list_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
-    """Yield the alerts of KINDS, each with its kind and subject."""
+    """Yield ((kind, subject), problem) for each damaged volume and damaged storage pool."""
     for node_id, pool in state.storage_pools.items():
         if pool.damage is None or is_away(state, node_id):
             continue
@@ -48,9 +51,13 @@ def list_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem
 
 
 def list_recent_damage(state: State, now_s: float) -> Iterator[tuple[tuple[AlertKind, str], Problem, float]]:
-    """Yield each young alert about a replica as it reads once the damage is gone, with the time of its end."""
+    """Yield (alert key, problem, end time) for each recent alert about a damaged mirror.
+
+    This keeps the alert open for its minimum duration. The message is worded for the case that the damage is already
+    gone.
+    """
     for alert in state.list_alerts(AlertKind.VOLUME_DAMAGED):
-        # Damage at a writer is critical, and only a user repairs it.
+        # Damage on the writer is critical, and only a user can repair it.
         if alert.severity is Severity.WARNING and 0 <= now_s - alert.created_at_s < LEAST_ALERT_S:
             volume, _, node_id = alert.topic[1].rpartition("@")
             damage = f"a copy of volume {volume} on node {node_id} had unreadable files"

@@ -1,7 +1,8 @@
-"""The hold on a database that writes outside its volumes (`consensus.model.misplaced_data`). Pure.
+"""Data holds, which protect a database that is accidentally writing outside its volumes.
 
-Its newest data exists only in its container, so nothing may replace that until a user confirms a dump. The alert is the
-record of the hold, because finding the damage needs secret values, which the state machine cannot read.
+The database's newest data exists only in its container (see `consensus.model.misplaced_data`), so the container must
+not be replaced until a user confirms that they have a dump. The alert serves as the record of the hold, because
+detecting the problem requires secret values, which the state machine cannot read.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _LOAD = f"{_AS_SUPERUSER}; psql -q -v ON_ERROR_STOP=1 postgres"
 
 
 def list_endangered_tasks(state: State, key: str) -> list[Task]:
-    """Return the replicas of an app that have a container whose data directory depends on a secret."""
+    """Return the app's replicas that have a container whose data directory contains a secret reference."""
     if (app := state.apps.get(key)) is None or is_stopped(state, app):
         return []
     tasks = (task for task in state.list_app_tasks(key) if task.wanted and task.status.engine_id is not None)
@@ -38,7 +39,7 @@ def list_endangered_tasks(state: State, key: str) -> list[Task]:
 
 
 def list_held_tasks(state: State, key: str) -> list[Task]:
-    """Return the replicas that must not be replaced. Those of a lost node are not held, so that they can fail over."""
+    """Return the replicas that must not be replaced. Replicas on a lost node are not held, so they can fail over."""
     tasks = list_endangered_tasks(state, key) if KIND.id_of(key) in state.alerts else []
     return [task for task in tasks if task.node_id is not None and not is_away(state, task.node_id)]
 
@@ -48,13 +49,13 @@ def is_held(state: State, key: str) -> bool:
 
 
 def list_held_apps(state: State) -> list[str]:
-    # An alert from before the last node's upgrade has no subject.
+    # An alert raised before all nodes were upgraded has no subject.
     keys = (alert.resource.removeprefix("app/") for alert in state.list_alerts(KIND))
     return [key for key in keys if is_held(state, key)]
 
 
 def explain_hold(key: str) -> str:
-    """Return why an operation leaves the app alone, or is refused."""
+    """Return the message that explains why an operation skips the held app or is refused."""
     return (
         f"{short(key)} is held as it is, because it writes outside its volume and a new container would lose that data;"
         f" `hivemind alert info {KIND.id_of(key)}` shows how to save it"
@@ -62,7 +63,7 @@ def explain_hold(key: str) -> str:
 
 
 def advise_rescue(state: State, key: str, container: str, found: MisplacedDirectory) -> str:
-    """Return the alert's message. `container` names a sidecar; "" is the main one."""
+    """Return the alert message with the steps to save the data. `container` is a sidecar, or "" for the main one."""
     stack = state.apps[key].spec.namespace
     app = in_command(key, stack)
     clients = " ".join(sorted(map(short, state.get_members(lookups.APPS_BY_DEPENDENCY, key)))) or "SERVICE"

@@ -1,7 +1,8 @@
-"""Which new volumes get the files of the replica that they replace (see model/data_transfer.py). Pure.
+"""Decides which newly mounted volumes are filled with the files of the replica being replaced.
 
-Only the mounts that a user has added to a stack's service are filled. Those in its files behave as in Docker. Files
-that cannot go into the volume become a kept copy of it.
+A new mount would otherwise hide the files that the container had at that path; such a mount is called "covering". Only
+mounts that a user added to a stack's service are filled. Mounts declared in the stack's files behave as in Docker.
+Files that cannot go into the volume are saved as a kept (retained) copy of it. See model/data_transfer.py.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ def find_stored_source(state: State, stack: str) -> StoredSource | None:
 
 
 def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:
-    """Return the writable mounts of whole volumes that a stack's service has, and that its `source` lacks."""
+    """Return the service's writable whole-volume mounts that are not declared in the stack's `source`."""
     if source is None or STACK_LABEL not in spec.labels:
         return []
     base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
@@ -36,12 +37,12 @@ def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[Volume
 
 
 def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
-    """Return the added mounts of `after` at paths that `before` has in its container, or in an anonymous volume."""
+    """Return the added mounts of `after` that would hide files in the container or an anonymous volume of `before`."""
     return _select_covering(before, list_added_mounts(source, after))
 
 
 def list_returning_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
-    """Return the covering mounts of volumes that were used before, as when a rollback restores a mount."""
+    """Return the covering mounts of previously used volumes, for example when a rollback restores a mount."""
     if STACK_LABEL not in after.labels:
         return []
     had = {each.name for each in _list_whole_mounts(before)}
@@ -77,7 +78,7 @@ def has_several_replicas(app: App) -> bool:
 
 
 def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
-    """Return why the replica's files below a covering mount cannot be saved at all; "" if they can."""
+    """Return why the replica's files under a covering mount cannot be saved at all, or "" if they can."""
     node = state.nodes.get(task.node_id or "")
     if node is None or is_away(state, node.id):
         return "its container is not reachable"
@@ -92,7 +93,7 @@ def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
 
 
 def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
-    """Return why the files below a covering mount of `spec` become kept copies; "" if they fill its volume."""
+    """Return why the files under a covering mount must go to a kept copy, or "" if they can fill the volume."""
     task, *others = list_replicas_with_containers(state, app)
     name, volume, node_id = short(mount.name), _find_volume(state, task, mount), task.node_id or ""
     if has_several_replicas(app):
@@ -123,7 +124,7 @@ def _find_volume(state: State, task: Task, mount: VolumeMount) -> Volume | None:
 
 
 def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:
-    """Return the transfer whose files the volume still lacks."""
+    """Return the pending transfer that will fill the volume, or None."""
     return next((row for row in state.data_transfers.values() if row.status == "pending" and row.fills(volume)), None)
 
 

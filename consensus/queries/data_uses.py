@@ -1,4 +1,4 @@
-"""What uses a secret or a config file, and which versions of it."""
+"""Finds the apps, jobs and other objects that use a secret or config file, and the versions they use."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ from consensus.store.state import State
 C = TypeVar("C", bound=ContainerSettings)
 W = TypeVar("W", bound=WorkloadSpec)
 FIELDS: Mapping[str, str] = {"secrets": "secrets", "config_files": "configs"}
-"""Table → the field of a spec that refers to its rows."""
+"""Maps each table to the spec field that refers to its rows."""
 
 
 def list_data_mounts(spec: WorkloadSpec, table: str) -> Iterator[DataMount]:
-    """Yield what all containers of a replica use of `table`: ``secrets`` or ``config_files``."""
+    """Yield the mounts of all containers in `spec` that refer to `table`: ``secrets`` or ``config_files``."""
     for container in (spec, *spec.side_containers):
         yield from getattr(container, FIELDS[table])
 
 
 def list_route_logins(spec: WorkloadSpec) -> Iterator[str]:
-    """Yield the secrets with the users and passwords of its routes.
+    """Yield the names of the secrets that hold the basic auth credentials of the spec's routes.
 
-    No container has them, and the newest version counts.
+    These secrets are not mounted in any container, and their newest version is always used.
     """
     for route in spec.routes if isinstance(spec, AppSpec) else ():
         if route.basic_auth is not None:
@@ -52,17 +52,16 @@ def is_used_by(spec: WorkloadSpec) -> bool:
 
 
 def map_data_mounts(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
-    """Return `spec` with the result of `change(table, mount)` for each secret and config file that its containers
-    use."""
+    """Return `spec` with each secret and config mount of its containers replaced by `change(table, mount)`."""
     return _map_containers(spec, lambda table, mount, _: change(table, mount))
 
 
 Renamed = Callable[[str, str, str], str]
-"""`(table, name, path of the field)` → the name to put in its place."""
+"""A callback that takes (table, name, field path) and returns the replacement name."""
 
 
 def rename_data(spec: W, change: Renamed) -> W:
-    """Return `spec` with other names for the secrets and config files that its containers use."""
+    """Return `spec` with the secrets and config files of its containers renamed by `change`."""
     return _map_containers(
         spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name"))
     )
@@ -110,16 +109,16 @@ def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
 
 
 def list_users(state: State, table: str, key: str) -> list[str]:
-    """Return the apps and jobs that need the row now.
+    """Return the apps and jobs that currently need the secret or config file.
 
-    A revision to which an app could be rolled back does not count.
+    A revision that is kept only as a rollback target does not count.
     """
     uses = state.find(lookups.SPECS_BY_DATA, (table, key))
     return sorted({owner for owner, revision in uses if _is_live(state, owner, revision)})
 
 
 def list_further_users(state: State, secret: str) -> list[str]:
-    """Return what else uses the secret with this key, such as ``pipeline web``."""
+    """Return the users of a secret other than apps and jobs, such as ``pipeline web``."""
     home = map_namespaces(state, "secrets")
     namespace = home(secret) or DEFAULT
     pipelines = [
@@ -131,13 +130,17 @@ def list_further_users(state: State, secret: str) -> list[str]:
 
 
 def map_cluster_users(state: State, secret: str) -> dict[str, str]:
-    """Return the objects of the whole cluster that use a secret, each with the resource of its permissions."""
+    """Return the cluster-wide objects that use a secret, each mapped to its resource type for permission checks."""
     references = _list_cluster_references(state)
     return {user: resource for user, resource, name in references if name and resolve_secret(state, name) == secret}
 
 
 def list_cluster_readers(state: State, table: str, namespace: str, name: str) -> list[tuple[str, str]]:
-    """Return what `map_cluster_users` does, also for missing rows, and with the readers that allow a deletion."""
+    """Return (object, resource type) for each cluster-wide object that refers to a secret or config file.
+
+    Unlike `map_cluster_users`, this also works if the row does not exist, and includes references that do not block its
+    deletion.
+    """
     domains = section_of(state.settings, DomainSettings)
     fields = ("acme_secret", "dns_secret", "dns_provider_secret") if table == "secrets" else ("acme_ca",)
     references = [(f"the setting domains.{field}", "cluster", getattr(domains, field)) for field in fields]
@@ -158,15 +161,14 @@ def _list_cluster_references(state: State) -> list[tuple[str, str, str]]:
         ("the export of traces", "cluster", section_of(state.settings, TracingSettings).secret),
         ("the export of logs", "cluster", section_of(state.settings, LoggingSettings).secret),
     ]
-    # By name within each kind, as the refusals in the log have them.
+    # Sorted by name within each kind, to match the refusal messages in existing logs.
     return [*sorted(references[:-2]), *references[-2:]]
 
 
 def resolve_secret(state: State, reference: str) -> str | None:
-    """Return the key of the secret that `reference` means outside of specs: ``name`` in `default`, or
-    ``namespace/name``.
+    """Return the key of the secret that a reference outside of a spec names, or None if it does not exist.
 
-    None if there is no such secret.
+    The reference is ``namespace/name``, or just ``name`` for the namespace `default`.
     """
     namespace, name = split(reference)
     return find_key(map_namespaces(state, "secrets"), namespace or DEFAULT, name)
@@ -181,5 +183,6 @@ def _is_live(state: State, owner: str, revision: int) -> bool:
     if job is not None and job.revision == revision:
         return True
     tasks = (task for task in state.list_app_tasks(owner) if task.revision == revision and not task.is_ended_attempt)
-    # The replicas of a deleted app only end, and have their files already: its secrets may be deleted with it.
+    # The replicas of a deleted app are shutting down and already have their files, so its secrets may be deleted with
+    # it.
     return any(app is not None or (task.run != "" and task.wanted) for task in tasks)

@@ -1,4 +1,8 @@
-"""Questions about databases (`consensus.model.database`). Pure."""
+"""Queries about managed PostgreSQL databases: WAL streaming, WAL archives and major versions.
+
+A database streams its WAL to a node with a mirror of its volume. The stream is "confirmed" while that node is known to
+have every acknowledged commit. See `consensus.model.database`.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ def find_data_group(state: State, database: Database) -> VolumeGroup | None:
 
 
 def find_stream(state: State, database: Database) -> WalStream | None:
-    """Return the database's stream, unless its volumes have got another writer, other data or other mirrors since."""
+    """Return the database's WAL stream, or None if the volumes' writer, data or mirrors have changed since."""
     stream, group = database.stream, find_data_group(state, database)
     if stream is None or group is None or (stream.group, stream.epoch) != (group.id, group.epoch):
         return None
@@ -35,7 +39,7 @@ def find_stream(state: State, database: Database) -> WalStream | None:
 
 
 def find_confirmer(state: State, database: Database) -> str:
-    """Return the node that has every acknowledged commit beside the writer; "" if none is known to."""
+    """Return the node other than the writer that has every acknowledged commit, or "" if none is known to."""
     stream, group = find_stream(state, database), find_data_group(state, database)
     if stream is None or group is None or not stream.is_confirmed:
         return ""
@@ -43,30 +47,35 @@ def find_confirmer(state: State, database: Database) -> str:
 
 
 def may_commit_alone(state: State, database: Database, task: Task) -> bool:
-    """Return whether a task of the database's app may run its server without `database`, as during a rollout."""
+    """Return whether the task may run the server without the spec's `database` setting, as during a rollout.
+
+    Such a server could acknowledge commits that no mirror has.
+    """
     return _is_at_data(state, database, task) and state.specs[task.app, task.revision].database is None
 
 
 def is_unobserved(state: State, database: Database, task: Task) -> bool:
-    """Return whether a task of the database's app may run another server than the one that sends its stream.
+    """Return whether the task may be running a different server than the one that sends the WAL stream.
 
-    That server's arguments, mounts and files are unknown until its node has logged in, and by then clients can, too.
+    That server's arguments, mounts and files are unknown until its node has logged in to it, and by then clients can
+    log in too.
     """
     is_other = database.stream is not None and database.stream.task_id not in ("", task.id)
     return is_other and _is_at_data(state, database, task)
 
 
 def ends_confirmation(state: State, database: Database, task: Task) -> bool:
-    """Return whether the task is such a server, and has come as far as its start.
+    """Return whether the task invalidates the stream's confirmation by starting an unobserved server.
 
-    Until then a failover stays automatic: the image may take minutes, or the node may have been dead at the placement.
+    Until the task reaches its start, failover stays automatic: pulling the image may take minutes, or the node may
+    already have been dead when the task was placed.
     """
     is_starting = state.feature_level < ANNOUNCED_SERVERS or task.status.state >= TaskState.STARTING
     return is_starting and is_unobserved(state, database, task)
 
 
 def must_announce_start(state: State, task: Task) -> bool:
-    """Return whether the task's node has to end the confirmation of another server's stream before it starts."""
+    """Return whether the node must invalidate the confirmation of another server's stream before starting the task."""
     database = state.databases.get(task.app)
     if database is None or database.stream is None or not database.stream.is_confirmed:
         return False
@@ -75,13 +84,13 @@ def must_announce_start(state: State, task: Task) -> bool:
 
 
 def may_confirm(state: State, database: Database) -> bool:
-    """Return whether no replica could acknowledge commits without the database's stream."""
+    """Return whether the stream may be confirmed, because no replica could acknowledge commits that bypass it."""
     tasks = state.list_app_tasks(database.app)
     return not any(may_commit_alone(state, database, task) or is_unobserved(state, database, task) for task in tasks)
 
 
 def find_server_task(state: State, database: Database) -> Task | None:
-    """Return the replica that runs on the node of the data."""
+    """Return the database's running replica on the node that holds its data, or None."""
     running = (task for task in state.list_app_tasks(database.app) if task.status.state is TaskState.RUNNING)
     found = (task for task in running if _is_at_data(state, database, task))
     return max(found, key=lambda task: (task.wanted, task.id), default=None)
@@ -98,7 +107,7 @@ def list_volume_databases(state: State, volume: str) -> list[Database]:
 
 
 def map_confirmers(state: State, group: VolumeGroup) -> dict[str, str]:
-    """Return `find_confirmer` for each app with `database` that uses the group's volumes."""
+    """Return the result of `find_confirmer` for each database app that uses the group's volumes."""
     tasks = (task for task in list_group_tasks(state, group) if not task.run and task.app in state.apps)
     names = {task.app for task in tasks if state.specs[task.app, task.revision].database}
     rows = (row for name in group.volumes for row in list_volume_databases(state, name))
@@ -109,7 +118,7 @@ def map_confirmers(state: State, group: VolumeGroup) -> dict[str, str]:
 
 
 def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
-    """Return why the mirror on `node_id` may lack commits that a database has acknowledged; "" if it cannot."""
+    """Return why the mirror on `node_id` may lack acknowledged database commits, or "" if it has them all."""
     for name, confirmer in map_confirmers(state, group).items():
         if not confirmer:
             return f"no copy is known to have all commits of database {short(name)}"
@@ -119,33 +128,33 @@ def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
 
 
 def list_confirmed_databases(state: State, group: VolumeGroup, node_id: str) -> list[str]:
-    """Return the databases of which the mirror on `node_id` has received every acknowledged commit.
+    """Return the databases for which the mirror on `node_id` has received every acknowledged commit.
 
-    A writer without a fence may have gone on alone while it was cut off, and then nothing is known.
+    The list is empty if the writer is not fenced, because it may have kept committing while it was partitioned.
     """
     confirmers = map_confirmers(state, group) if group.fence == "armed" else {}
     return [name for name, confirmer in confirmers.items() if confirmer == node_id]
 
 
 def list_archiving_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
-    """Return the schedules whose backups are base backups. WAL cannot be replayed on a dump."""
+    """Return the backup schedules that make base backups rather than dumps. WAL cannot be replayed onto a dump."""
     return [each for each in state.list_backup_schedules(data.volume) if each.spec.dump is None]
 
 
 def list_archives(state: State, data: DataFacts) -> list[str]:
-    """Return where a database's WAL goes: the keys of schedules, and POLICY_ARCHIVE for the repository."""
+    """Return the WAL archive destinations: backup schedule keys, and POLICY_ARCHIVE for the backup repository."""
     names = [each.name for each in list_archiving_schedules(state, data)]
     return [*names, POLICY_ARCHIVE] if archives_wal(state, data.volume) else names
 
 
 def list_readable_archives(state: State, data: DataFacts) -> list[str]:
-    """Return `list_archives`, with the repository also while it gets no WAL."""
+    """Like `list_archives`, but include the backup repository even while no WAL is being sent to it."""
     names = [each.name for each in list_archiving_schedules(state, data)]
     return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
 
 
 def find_present_data(state: State, database: Database) -> DataFacts | None:
-    """Return the facts about the database's data, unless the volume has got other data since."""
+    """Return the recorded facts about the database's data, or None if the volume's data was replaced since."""
     data = database.data
     volume = None if data is None else state.volumes.get(data.volume)
     copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
@@ -153,7 +162,7 @@ def find_present_data(state: State, database: Database) -> DataFacts | None:
 
 
 def find_data_mount(spec: AppSpec, volume: str) -> VolumeMount | None:
-    """Return where the spec mounts the database's volume; None for an anonymous volume or that of a replica."""
+    """Return the spec's mount of the database's volume, or None for an anonymous or per-replica volume."""
     return next((mount for mount in spec.volumes if mount.name == volume and not mount.read_only), None)
 
 
@@ -163,14 +172,14 @@ def read_server_image(spec: AppSpec, volume: str) -> ServerImage:
 
 
 def apply_server_image(spec: AppSpec, volume: str, image: ServerImage) -> AppSpec:
-    """Return the spec with another image, and with `volume` where that image expects it."""
+    """Return the spec with `image`, and with `volume` mounted where that image expects it."""
     own = find_data_mount(spec, volume) if image.mount_path else None
     mounts = [replace(mount, mount_path=image.mount_path) if mount is own else mount for mount in spec.volumes]
     return replace(spec, **image_fields(image), volumes=mounts)
 
 
 def explain_other_major(state: State, spec: AppSpec) -> str:
-    """Return why the tag of the spec's image cannot open the app's data; "" if it may."""
+    """Return an error if the image's tag names a different major version than the app's data, otherwise ""."""
     database = state.databases.get(spec.name)
     data = None if database is None or spec.database is None else find_present_data(state, database)
     major = guess_major(spec.image)
@@ -182,12 +191,15 @@ def explain_other_major(state: State, spec: AppSpec) -> str:
 
 
 def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
-    """Return why the spec's server would refuse to start with the replication slots in its data; "" if it would not."""
+    """Return an error if the spec's options would stop PostgreSQL from starting with its replication slots.
+
+    Returns "" if there is no conflict.
+    """
     database = state.databases.get(spec.name)
     data = None if database is None else find_present_data(state, database)
     if data is None or not (count_copies(state, data.volume) > 1 or list_archives(state, data)):
         return ""
-    # A server that has such an option already has no slots.
+    # A server that already runs with such an option has no slots.
     if _find_slotless_option(state.apps[spec.name].spec) or not (option := _find_slotless_option(spec)):
         return ""
     return (
@@ -203,7 +215,7 @@ def _find_slotless_option(spec: AppSpec) -> str:
 
 
 def describe_other_major(spec: AppSpec, of_image: int, of_data: int) -> str:
-    """Say that the spec's image has another major version than the data, and how to go on."""
+    """Return the error for an image whose major version differs from the data's, with advice on how to proceed."""
     argument = in_command(spec.name, spec.namespace)
     problem = f"{spec.image} is PostgreSQL {of_image}, and the data of {short(spec.name)} is of version {of_data}"
     if of_image > of_data:

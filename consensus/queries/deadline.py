@@ -1,8 +1,8 @@
-"""When a rollout fails for lack of progress. Work that the user has allowed to take long does not count as a lack.
+"""Computes a rollout's progress deadline, after which the rollout fails.
 
-Such work is a running migration, the stop of a replica within its grace period, the copy of its files into a new
-volume, and the rollout of an awaited dependency, which has a deadline of its own. Neither does a node's limited wait
-for inferred ports count. The clock starts again when the work ends.
+The clock is suspended during work that the user has allowed to take long: a running data migration, a replica stopping
+within its grace period, copying a replica's files into a new volume, and the rollout of a dependency, which has its own
+deadline. It is also suspended during a node's limited wait for inferred ports. The clock restarts when that work ends.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from consensus.queries.stop_order import compute_longest_stop_s, may_run
 from consensus.store.state import State
 
 CLOCK_SKEW_S = 5.0
-"""The clocks of nodes with NTP differ by less. A node whose clock differs by more must not delay rollouts."""
+"""The tolerated clock skew. Nodes with NTP stay within it, and a node that does not must not delay rollouts."""
 
 
 def find_deadline_s(
@@ -42,9 +42,9 @@ def find_deadline_s(
     since_s: float,
     wall_s: float,
 ) -> float:
-    """Return when the wait for the replicas of `revision` is late, in Unix seconds.
+    """Return the Unix time by which the replicas of `revision` must make progress.
 
-    While work goes on, the result moves with `wall_s`, so callers ask again when it is reached.
+    While the deadline is suspended, the result advances with `wall_s`, so callers must call again when it is reached.
 
     Args:
         tasks: the replicas whose start is awaited.
@@ -53,7 +53,8 @@ def find_deadline_s(
     deployment = state.find_deployment(app)
     dependencies = list_dependency_replicas(state, app)
     if state.feature_level < PATIENT_ROLLOUTS:
-        # It is not known when a replica first served, so an old one that flaps would look like progress.
+        # At this level, the time at which a replica first served is unknown, so an old flapping replica would look like
+        # progress.
         dependencies = [each for each in dependencies if each.has_completed or each.created_at_s >= since_s]
     stopped_at_s = 0.0 if deployment is None else deployment.stopped_at_s
     moved_at_s = max(since_s, stopped_at_s, *(_find_moved_at_s(task, wall_s) for task in (*tasks, *dependencies)))
@@ -66,7 +67,7 @@ def find_deadline_s(
     ):
         moved_at_s = max(moved_at_s, wall_s)
     elif stops_s := list(_list_longest_stops_s(state, app)):
-        # An old replica is told to stop in the wake of the last progress.
+        # An old replica is asked to stop right after the last progress.
         moved_at_s = max(moved_at_s, min(wall_s, moved_at_s + max(stops_s)))
     deadline_s = moved_at_s + find_patience_s(state, app, strategy)
     if strategy.has_own_deadline:
@@ -75,7 +76,7 @@ def find_deadline_s(
 
 
 def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
-    """Return whether a migration, a move into the pool, or the rollout of an `awaited` app suspends the deadline."""
+    """Return whether a migration, a move into the storage pool or a dependency's rollout suspends the deadline."""
     # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
     awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
     return awaits_rollout or any(
@@ -92,20 +93,20 @@ def _awaits_operation(state: State, app: App) -> bool:
 
 
 def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:
-    """Return how long an app may make no progress. The default is never shorter than its deploy's `--timeout`."""
+    """Return how long an app may go without progress. The default is never shorter than the deploy's `--timeout`."""
     deploy = None if strategy.has_own_deadline else find_open_deploy(state, app.spec.namespace)
     return max(strategy.progress_deadline_s, 0.0 if deploy is None else deploy.timeout_s)
 
 
 def find_first_start_deadline_s(state: State, app: App, wall_s: float, strategy: BaseStrategy | None = None) -> float:
-    """Return `find_deadline_s` for a new app, which has no deployment. `strategy` is by default the app's."""
+    """Return the progress deadline of a new app, which has no deployment. `strategy` defaults to the app's."""
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
     strategy = strategy or app.spec.update_strategy or RollingUpdate()
     return find_deadline_s(state, app, app.revision, strategy, tasks=tasks, since_s=app.created_at_s, wall_s=wall_s)
 
 
 def trust_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
-    """Return a time in the life of the task; its creation if there is none, or if the node's clock is wrong."""
+    """Return the node-reported time `at_s` if it is plausible, otherwise the task's creation time."""
     if at_s is not None and at_s <= wall_s < task.created_at_s - AHEAD_S:
         return at_s  # The clock was set back after the task's creation.
     if at_s is None or not task.created_at_s - CLOCK_SKEW_S <= at_s <= wall_s + CLOCK_SKEW_S:
@@ -114,18 +115,21 @@ def trust_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
 
 
 def _find_moved_at_s(task: Task, wall_s: float) -> float:
-    """Return when the task was created, first served, or completed. Serving again after a failure is no progress."""
+    """Return the time of the task's latest progress: its creation, first serving or completion.
+
+    Serving again after a failure does not count as progress.
+    """
     status = task.status
     served_at_s = trust_time_s(task, task.first_served_at_s or task.serving_since_s, wall_s)
     if not task.has_completed or status.started_at_s is None or status.finished_at_s is None:
         return served_at_s
-    # The length of the run is right even if the node's clock is wrong.
+    # The duration of the run is correct even if the node's clock is wrong.
     earliest_end_s = min(wall_s, task.created_at_s + status.finished_at_s - status.started_at_s)
     return max(served_at_s, earliest_end_s, trust_time_s(task, status.finished_at_s, wall_s))
 
 
 def _is_migrating(state: State, app: App) -> bool:
-    """Return whether another app waits for the end of this one, and a replica runs that is not in a restart loop."""
+    """Return whether the app is a running migration: another app awaits its completion, and it is not crash-looping."""
     return must_complete(state, app) and any(
         task.wanted
         and task.status.state is TaskState.RUNNING
@@ -136,7 +140,7 @@ def _is_migrating(state: State, app: App) -> bool:
 
 
 def _rolls_out(state: State, app: App) -> bool:
-    """Return whether the app has a deployment that ends without a user's decision."""
+    """Return whether the app has a deployment that will finish without a user's decision."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is DeploymentStatus.PAUSED:
         return False
@@ -151,7 +155,7 @@ def _list_longest_stops_s(state: State, app: App) -> Iterator[float]:
 
 
 def _find_start_limit_s(state: State, task: Task, wall_s: float) -> float:
-    """Return until when the task's own checks let it start; 0 if it is not in its first start."""
+    """Return the time until which the task's health checks allow it to start, or 0 if this is not its first start."""
     status = task.status
     if status.state is not TaskState.RUNNING or status.restart_count or task.first_served_at_s or task.serving:
         return 0.0

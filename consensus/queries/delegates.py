@@ -1,4 +1,7 @@
-"""The objects that act without a request, and what each needs of the person for whom it acts. Pure."""
+"""Delegates: objects that act on a user's behalf without a request, and the permissions that they need.
+
+Examples are pipelines, scheduled jobs, backup schedules, image updates, alert receivers and log exports.
+"""
 
 from __future__ import annotations
 
@@ -23,20 +26,20 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 EXPORTS = ("logging", "tracing")
-"""The sections of the settings that send data to an `endpoint`."""
+"""The settings sections that send data to an `endpoint`."""
 Needs = tuple[tuple[Need, ...], ...]
-"""Each of the inner tuples must be met, by any of its needs."""
+"""Permission requirements. Every inner tuple must be satisfied, by at least one of its elements."""
 
 
 class Delegate(Struct, frozen=True, kw_only=True):
-    """An object that acts for a person.
+    """An object that acts on a user's behalf.
 
     Attributes:
-        namespace: None if it belongs to the whole cluster.
-        resource: as events and alerts name it.
-        needs: what a request needs that does the same.
-        is_exposed: whether it takes code from outside, or sends data out.
-        uses_power: whether it now runs or changes something that has power over nodes.
+        namespace: None if the object is cluster-wide.
+        resource: the object's name in events and alerts.
+        needs: the permissions that an equivalent API request would need.
+        is_exposed: whether the object takes code from outside the cluster or sends data out of it.
+        uses_power: whether the object currently runs or changes something that has node-level privileges.
     """
 
     kind: DelegateKind
@@ -53,7 +56,7 @@ class Delegate(Struct, frozen=True, kw_only=True):
 
     @property
     def title(self) -> str:
-        """Such as ``backup-schedule shop/nightly``."""
+        """A display name, such as ``backup-schedule shop/nightly``."""
         return f"{self.kind} {'' if self.namespace is None else f'{self.namespace}/'}{short(self.key)}"
 
 
@@ -62,7 +65,7 @@ def _need_writes(*resources: str, access: Access = Access.OPERATE) -> Needs:
 
 
 def has_power(state: State, spec: WorkloadSpec) -> bool:
-    """Return whether only people with power over nodes may choose what the containers of `spec` run."""
+    """Return whether only users with node-level privileges may choose what the containers of `spec` run."""
     return not is_delegated(spec) and bool(list_powers(state, spec))
 
 
@@ -80,7 +83,7 @@ def list_deployed(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
 
 
 def find_acting_pipeline(state: State, key: str) -> Pipeline | None:
-    """Return the pipeline; for a preview, that of its stack, for whose owner it acts."""
+    """Return the pipeline whose owner authorizes this pipeline: itself or, for a preview, the original stack's."""
     pipeline = state.pipelines.get(key)
     if pipeline is None or pipeline.preview_of is None:
         return pipeline
@@ -131,7 +134,7 @@ def _describe_backups(state: State, key: str) -> Delegate | None:
 
 
 def _reaches_node(spec: BackupSpec) -> bool:
-    """Return whether the backups use a node's directory or its login at S3, or run commands with power over it."""
+    """Return whether the backups use a node's directory or its own S3 credentials, or run privileged commands."""
     if isinstance(spec.target, DirectoryTarget) or spec.target.access_key_id is None:
         return True
     return spec.approval is not None and bool(spec.approval.powers)
@@ -143,7 +146,7 @@ def _describe_image_updates(state: State, key: str) -> Delegate | None:
 
 
 def describe_image_updates(state: State, spec: AppSpec) -> Delegate | None:
-    """Return the image updates that an app has, or would have, with `spec`."""
+    """Return the delegate for the image updates that `spec` configures, or None if it has none."""
     if spec.image_updates is None:
         return None
     rolls_out = spec.image_updates.mode == "auto"
@@ -184,12 +187,15 @@ _KINDS: Mapping[DelegateKind, tuple[Callable[[State], Iterable[str]], Callable[[
 
 
 def find_delegate(state: State, kind: DelegateKind, key: str) -> Delegate | None:
-    """Return the object, or None if it is missing or never acts by itself. For a preview, return its stack."""
+    """Return the delegate, or None if the object is missing or never acts automatically.
+
+    For a preview, the original stack's delegate is returned.
+    """
     return _KINDS[kind][1](state, key)
 
 
 def list_delegates(state: State) -> Iterator[Delegate]:
-    """Yield all objects that act for a person, by kind and key. Previews count as their stacks."""
+    """Yield all delegates, ordered by kind and key. Previews are represented by their original stacks."""
     for list_candidates, describe in _KINDS.values():
         for key in sorted(list_candidates(state)):
             if (delegate := describe(state, key)) is not None and delegate.key == key:

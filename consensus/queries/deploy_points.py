@@ -1,4 +1,7 @@
-"""Which containers wait for a deploy's recovery point, and which point a rollback with data restores. Pure."""
+"""Queries about deploy recovery points: the local volume snapshots taken before a deploy starts new code.
+
+They determine which containers must wait for the snapshots, and which point a rollback with data restores.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +25,17 @@ from consensus.queries.update_snapshots import list_update_snapshots
 from consensus.store.state import State
 
 _STARTING = (StackDeployStatus.APPLYING, StackDeployStatus.FINISHING, StackDeployStatus.FAILED)
-"""A failed deploy that was not rolled back may still start containers, as when a registry is back."""
+"""A failed deploy that was not rolled back may still start containers, for example when a registry comes back."""
 
 
 class LocalPoint(Struct, frozen=True, kw_only=True):
-    """What is left of a deploy's recovery point. Volumes have their bare names.
+    """The parts of a deploy's recovery point that still exist. Volumes are named without their namespace.
 
     Attributes:
-        objects: all members of the stack before the deploy.
-        spread_s: how far apart the snapshots may be; 0 if they are of one instant.
-        missing: why a volume cannot be restored.
-        is_complete: whether only anonymous volumes are missing. They cannot be declared as pooled.
+        objects: all of the stack's objects before the deploy.
+        spread_s: how far apart in time the snapshots may be; 0 if they are from the same instant.
+        missing: for each volume that cannot be restored, the reason.
+        is_complete: whether at most anonymous volumes are missing. Users cannot put those in the storage pool.
     """
 
     objects: ReplacedObjects
@@ -45,13 +48,13 @@ class LocalPoint(Struct, frozen=True, kw_only=True):
 
 
 def find_owner(state: State, task: Task) -> str:
-    """Return the key of the task's app or job, also for a hook."""
+    """Return the key of the app or job that a task belongs to, including for a deployment hook's task."""
     deployment = state.deployments.get(task.app)
     return task.app if deployment is None else deployment.app
 
 
 def find_awaited_deploy(state: State, task: Task) -> StackDeploy | None:
-    """Return the deploy whose point must be closed before the task starts."""
+    """Return the deploy whose recovery point must be finished before the task may start, or None."""
     row = find_newest_deploy(state, state.specs[task.app, task.revision].namespace)
     if row is None or row.point is None or row.point.closed_at_s is not None:
         return None
@@ -66,13 +69,13 @@ def find_awaited_deploy(state: State, task: Task) -> StackDeploy | None:
 
 
 def list_pending_deploys(state: State) -> list[StackDeploy]:
-    """Return the deploys that wait for snapshots."""
+    """Return the deploys that are waiting for snapshots."""
     due = {each.deploy for row in state.update_snapshots.values() for each in row.snapshots if each.due_for}
     return [state.stack_deploys[key] for key in sorted(due) if key]
 
 
 def list_due(state: State, row: StackDeploy) -> dict[str, UpdateSnapshot]:
-    """Return the snapshots of the deploy's point that are not taken, by volume."""
+    """Return the snapshots of the deploy's recovery point that have not been taken yet, by volume."""
     return {
         volume: each
         for volume, name in sorted(row.point.snapshots.items() if row.point else ())
@@ -82,10 +85,11 @@ def list_due(state: State, row: StackDeploy) -> dict[str, UpdateSnapshot]:
 
 
 def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list[StackDeploy]:
-    """Return the deploy that left the version to restore, and the attempts that followed it, oldest first.
+    """Return the deploys that a rollback undoes, oldest first.
 
-    By default, that is the last version that worked before the newest change. With `to`, it is that deploy's version,
-    for as long as it ran.
+    These are the deploy that replaced the target version, and the attempts that followed it. By default, the target is
+    the last version that worked before the newest change. With `to`, it is that deploy's version, at the end of the
+    time that it ran.
     """
     rows = list_deploys(state, stack)
     changes = [row for row in rows if not (row.changes_nothing or _only_reconfigures(row))]
@@ -100,14 +104,14 @@ def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list
 
 
 def _only_reconfigures(row: StackDeploy) -> bool:
-    """A change of domains or replica counts runs no new code, so it has no effect on the data to undo."""
+    """Return whether a deploy changes only domains, ports or replica counts, and so cannot affect the data."""
     return bool(row.source.settings) and all(
         {*each.fields} <= {"routes", "ports", "replicas"} and each.change != "create" for each in row.changes
     )
 
 
 def is_continuation(state: State, earlier: StackDeploy, later: StackDeploy) -> bool:
-    """Return whether the stack had no working version between its newest deploy and the next one."""
+    """Return whether the stack had no working version between its newest deploy, `earlier`, and `later`."""
     if not earlier.status.is_final:
         # A queued deploy waits for the earlier one's migration, or aborts its rollouts.
         interrupts = later.status is StackDeployStatus.QUEUED and state.feature_level >= STACK_STATES
@@ -117,7 +121,7 @@ def is_continuation(state: State, earlier: StackDeploy, later: StackDeploy) -> b
 
 
 def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
-    """Return the first of these deploys that has started new code, if it took a point before."""
+    """Return the first of these deploys that started new code, or None if it took no recovery point first."""
     for row in undone:
         if row.point is not None and row.point.closed_at_s is not None:
             return row
@@ -127,12 +131,12 @@ def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
 
 
 def is_repair(state: State, row: StackDeploy) -> bool:
-    """Return whether a rollback of the newest deploy, `row`, needs an earlier point, which retention must then keep."""
+    """Return whether rolling back `row`, the newest deploy, needs an earlier point that retention must keep."""
     return find_point_holder(list_undone_deploys(state, row.stack)) is not None
 
 
 def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint | None:
-    """Return the point from before these deploys; None if they took none."""
+    """Return the recovery point from before these deploys, or None if they took none."""
     holder = find_point_holder(undone)
     if holder is None or (point := holder.point) is None:
         return None
@@ -165,7 +169,10 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
 def list_fallback_points(
     state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps = NO_STEPS
 ) -> list[str]:
-    """Return the id of the backup from before a recent deploy. The backups of its damage must not displace it."""
+    """Return a list with the id of the last complete backup before a recent deploy, if there is one.
+
+    Retention must keep that backup, so that later backups of damaged data do not displace it.
+    """
     undone = list_undone_deploys(state, stack)
     if not undone or now_s > undone[-1].created_at_s + steps.delay_s(undone[-1].created_at_s) + get_undo_s(state):
         return []
@@ -173,7 +180,7 @@ def list_fallback_points(
 
 
 def advise_data_rollback(state: State, stack: str) -> str:
-    """Return the advice to roll back with data; "" if nothing is known from which that could work."""
+    """Return advice on rolling back both code and data, or "" if there is no known snapshot or backup for that."""
     if not (undone := list_undone_deploys(state, stack)):
         return ""
     local, backups, policy = find_local_point(state, undone), state.stack_backups.get(stack), state.backup_policy

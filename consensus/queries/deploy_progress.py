@@ -1,4 +1,7 @@
-"""What the services of an open stack deploy are doing. The leader decides by it, and users watch it."""
+"""Computes the progress of each service during a stack deploy.
+
+The leader uses the result to advance or fail the deploy, and users see it as the deploy's status.
+"""
 
 from __future__ import annotations
 
@@ -34,21 +37,25 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 PROOF_S, PROOF_AFTER_RESTART_S = 3.0, 10.0
-"""How long a container without a health check, and a restarted one, must run until it counts as started. Programs that
-fail mostly exit at once. After a run of ten seconds, the pauses between restarts begin with the shortest one again."""
+"""How long a container must run before it counts as started: without a health check, and after a restart.
+
+Failing programs usually exit immediately. The restart backoff is reset after a run of ten seconds.
+"""
 OUTAGE_PATIENCE_S = 60.0
-"""How long a deploy waits for the lost node of its migration while a service is down, which a rollback brings back.
-A daemon restarts in less."""
+"""How long a deploy waits for the lost node of its migration while a service is down.
+
+A rollback would bring the service back. A daemon restart takes less time than this.
+"""
 ServiceState = Literal["waiting", "paused", "ready", "failed"]
 
 
 class ServiceProgress(Struct, frozen=True, kw_only=True):
-    """An app or job of a deploy.
+    """The progress of one app or job in a deploy.
 
     Attributes:
-        ready: how many of the `wanted` replicas serve or have completed.
+        ready: how many of the `wanted` replicas are serving or have completed.
         culprits: the tasks whose logs explain a failure.
-        due_at_s: when time alone changes `state`, in Unix seconds.
+        due_at_s: the Unix time at which `state` will change even if nothing else happens.
     """
 
     kind: str = "app"
@@ -63,12 +70,12 @@ class ServiceProgress(Struct, frozen=True, kw_only=True):
 
 
 class _Clock(Struct, frozen=True):
-    """Unix seconds.
+    """The times against which a deploy's progress is evaluated, in Unix seconds.
 
     Attributes:
-        watch_s: the daemon's `deploy_watch`.
-        calm_since_s: when the deploy's last rollout or migration ended; infinity while one goes on. Until then, a
-            service may fail only because its database is being replaced.
+        watch_s: the daemon's `deploy_watch` duration.
+        calm_since_s: when the deploy's last rollout or migration ended; infinity while one is in progress. Until then,
+            a service might be failing merely because its database is being replaced.
     """
 
     now_s: float
@@ -77,7 +84,7 @@ class _Clock(Struct, frozen=True):
 
 
 def observe_services(state: State, row: StackDeploy, now_s: float, watch_s: float) -> list[ServiceProgress]:
-    """Return the progress of the services that the deploy's present stage waits for."""
+    """Return the progress of the services that the deploy's current stage is waiting for."""
     changes = [each for each in _list_watched(state, row) if each.name not in row.overridden]
     apps = [
         (each, app) for each in changes if each.kind == "app" and (app := find_row(state, "apps", row.stack, each.name))
@@ -94,7 +101,7 @@ def _list_watched(state: State, row: StackDeploy) -> Iterator[ObjectChange]:
     if row.status in (StackDeployStatus.APPLYING, StackDeployStatus.FINISHING):
         yield from (each for each in row.changes if each.change != "delete")
     elif row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is not None:
-        # All services, because the deploy may have broken one that it did not change.
+        # Watch all services, because the deploy may have broken one that it did not change.
         restored = {each.name: each for each in row.rollback_changes if each.kind == "app"}
         for key in state.find(lookups.APPS_BY_STACK, row.stack):
             if (name := short(key)) not in row.down and not was_one_shot(state, state.apps[key]):
@@ -176,7 +183,10 @@ def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App,
 def _observe_lost_migration(
     state: State, row: StackDeploy, app: App, node: Node, seen: ServiceProgress, now_s: float
 ) -> ServiceProgress:
-    """Wait for the node until the progress deadline. Only a user can decide to run the migration again."""
+    """Report a migration on a lost node as waiting until the progress deadline, and as failed afterwards.
+
+    Only a user can decide to run the migration again.
+    """
     patience_s = find_patience_s(state, app, app.spec.update_strategy or RollingUpdate())
     if row.mode == "atomic" and find_checkpoint(state, row) is not None and _has_outage(state, row):
         patience_s = min(patience_s, OUTAGE_PATIENCE_S)
@@ -199,7 +209,7 @@ def _has_outage(state: State, row: StackDeploy) -> bool:
 def _observe_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgress) -> ServiceProgress:
     if rollout.status is DeploymentStatus.IN_PROGRESS:
         return replace(seen, message=rollout.message or "updating")
-    # Nobody watches a push, so nobody would decide about its paused rollout.
+    # No user is watching a deploy triggered by a git push, so no one would resume its paused rollout.
     if rollout.status is DeploymentStatus.PAUSED and not row.source.run_id:
         return replace(seen, state="paused", message=rollout.message)
     return replace(seen, state="failed", message=rollout.message)
@@ -208,7 +218,7 @@ def _observe_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgres
 def _apply_deadline(
     state: State, app: App, unready: Sequence[Task], seen: ServiceProgress, clock: _Clock
 ) -> ServiceProgress:
-    """Fail an app that makes no progress, by the same rule as a rollout."""
+    """Mark an app as failed if it has missed the progress deadline, by the same rule as for a rollout."""
     if clock.calm_since_s == math.inf or any(_is_excused(state, task) for task in unready):
         return seen
     strategy, replicas = app.spec.update_strategy or RollingUpdate(), list_replicas(state, app)
@@ -223,7 +233,7 @@ def _apply_deadline(
 
 
 def _is_excused(state: State, task: Task) -> bool:
-    """Return whether a replica waits for something that has its own deadline, or pulls its image."""
+    """Return whether a replica is exempt from the deadline: it is pulling its image or its wait has its own limit."""
     if isinstance(task.wait, AwaitsApps) and any(each.name not in state.apps for each in task.wait.apps):
         return False
     is_preparing = task.status.state < TaskState.RUNNING and not task.status.unexpected_restarts
@@ -240,14 +250,14 @@ def _is_on_live_node(state: State, task: Task) -> bool:
 
 
 def _is_lost(task: Task, spec: AppSpec, clock: _Clock, *, migrates: bool) -> bool:
-    """Return whether waiting for a replica does not help."""
+    """Return whether a replica has failed for good, so that there is no point in waiting for it."""
     status = task.status
     if task.has_completed or task.is_recycling:
         return False
     if status.final or (status.state is TaskState.FAILED and spec.restart.policy == "no"):
         return True
     if migrates:
-        # Only the exit code of its last attempt tells whether a migration has worked.
+        # Only the exit code of its last attempt shows whether a migration succeeded.
         return has_ended(task)
     if status.has_wrong_port and not status.serves:
         return True
@@ -271,7 +281,7 @@ def _find_proven_at_s(task: Task, spec: AppSpec, watch_s: float, now_s: float) -
         return 0.0
     status = task.status
     proof_s = PROOF_AFTER_RESTART_S if status.unexpected_restarts else 0.0 if spec.is_checked else PROOF_S
-    # A clean exit does not reset the time since which it serves.
+    # A clean exit does not reset the time at which the replica began to serve.
     since_s = min(find_serving_since_s(task, now_s), max(status.started_at_s or math.inf, task.created_at_s))
     return since_s + max(proof_s, watch_s)
 

@@ -1,4 +1,8 @@
-"""The settings that decide where an owned object sends data, who can read it there, and whose code it runs. Pure."""
+"""Extracts the security-sensitive destination settings of pipelines, backup schedules and similar objects.
+
+These settings determine where an object that acts for its owner sends data, who can read the data there, and whose code
+the object runs.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from consensus.store.state import State
 FIELDS: Mapping[type[Struct], Iterable[str]] = {
     BackupSpec: ("passphrase_sealed",),
     DirectoryTarget: ("path",),
-    # At some providers, the key decides whose bucket a name means.
+    # At some providers, the access key determines whose bucket a name refers to.
     S3Target: ("endpoint", "region", "bucket", "prefix", "access_key_id"),
     PipelineSpec: ("repository_url", "branch", "webhook_url"),
     CommitStatus: ("api_url",),
@@ -38,11 +42,15 @@ FIELDS: Mapping[type[Struct], Iterable[str]] = {
     LoggingSettings: ("endpoint", "index", "tenant_id", "secret"),
     TracingSettings: ("endpoint", "secret"),
 }
-"""A `secret` here holds a URL, or selects an account at a hosted service. So a new value of it counts, too."""
+"""The destination fields of each settings type.
+
+A `secret` listed here holds a URL or selects an account at a hosted service, so a new version of the secret also counts
+as a change.
+"""
 
 
 def map_destinations(state: State, kind: DelegateKind, key: str) -> dict[str, object]:
-    """Return the values of these settings by their paths. The object must exist."""
+    """Return the values of an object's destination settings, by field path. The object must exist."""
     match kind:
         case "backup-schedule":
             return _collect(state, state.backup_schedules[key].spec)
@@ -59,7 +67,11 @@ def map_destinations(state: State, kind: DelegateKind, key: str) -> dict[str, ob
 
 
 def map_followed_images(spec: AppSpec) -> dict[str, object]:
-    """Each repository is a field of its own, because a rollout may fail, and a rollback bring an earlier one back."""
+    """Return the image repositories from which an app is updated automatically, as destination settings.
+
+    Each repository is a separate entry, because a rollout may fail, and the rollback may bring back an earlier
+    repository.
+    """
     if spec.image_updates is None or spec.image_updates.mode != "auto":
         return {}
     return {f"image {repository(image)}": True for image in images_of(spec)}
@@ -71,7 +83,7 @@ def _collect(state: State, settings: Struct, prefix: str = "") -> dict[str, obje
         value = getattr(settings, name)
         if isinstance(value, Struct):
             found |= _collect(state, value, f"{prefix}{name}.")
-        # Removing a URL sends nothing anywhere, unlike removing a passphrase.
+        # An unset URL sends no data anywhere and is skipped, but an unset passphrase matters.
         elif name in FIELDS.get(type(settings), ()) and (value or isinstance(settings, BackupSpec | S3Target)):
             if name == "secret" and (secret := resolve_secret(state, value)) is not None:
                 value = (secret, state.secrets[secret].version)

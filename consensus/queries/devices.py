@@ -1,4 +1,4 @@
-"""Which devices of a node are in use."""
+"""Queries about which of a node's devices, such as GPUs, are allocated to tasks."""
 
 from __future__ import annotations
 
@@ -7,6 +7,6 @@ from consensus.store.state import State
 
 
 def map_device_holders(state: State, node: Node) -> dict[str, str]:
-    """Return the task that holds each unit in use. A task holds its units until its containers are gone."""
+    """Map each allocated device unit to its task. A task holds its units until its containers are gone."""
     present = state.task_ids_by_node.get(node.id, ())
     return {unit: task_id for task_id, each in node.holdings.items() if task_id in present for unit in each.units}

@@ -1,6 +1,7 @@
-"""What is known about the responses of domains. Pure.
+"""Queries about failing or slow domains, and the deployments that may have caused the problems.
 
-Only nodes that are up count, because the last report of a lost node is outdated.
+A "trouble" is one node's report that a route returns errors or responds slowly. Only reports from live nodes count,
+because the last report of a lost node is stale.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from consensus.store.state import State
 
 
 def list_troubles(state: State, domain: str) -> list[Trouble]:
-    """Return the troubles of the domain's present routes: errors before slow responses, then by path and node."""
+    """Return the problems of the domain's current routes: errors before slow responses, then by path and node."""
     row = state.domain_health.get(domain)
 
     def is_current(trouble: Trouble) -> bool:
@@ -30,20 +31,20 @@ def list_troubles(state: State, domain: str) -> list[Trouble]:
 
 
 def is_expected_to_answer(state: State, app: App, domain: str) -> bool:
-    """Return whether the app has the domain, and nobody has stopped it or put the domain into maintenance."""
+    """Return whether the app should be serving the domain, and is not stopped or in maintenance."""
     is_stopped = app.name in state.stopped_apps or not (app.spec.replicas or app.spec.is_global)
     is_off = is_stopped or app.is_in_maintenance(domain) or state.is_suspended(app.spec.namespace)
     return not (is_off or is_closed(state, app.spec)) and app.name in state.apps_by_domain.get(domain, ())
 
 
 def list_lasting_troubles(state: State, app: str) -> Iterator[tuple[str, Trouble]]:
-    """Yield the troubles of the app that people should know of, each with its domain."""
+    """Yield (domain, problem) for each of the app's persistent problems, which users should be told about."""
     for domain in state.find(lookups.TROUBLED_DOMAINS, app):
         yield from ((domain, each) for each in list_troubles(state, domain) if each.app == app and each.is_lasting)
 
 
 def list_blaming_troubles(state: State, deployment: Deployment) -> Iterator[tuple[str, Trouble]]:
-    """Yield the troubles that have begun with the new replicas of `deployment`, each with its domain."""
+    """Yield (domain, problem) for each problem that began with the new replicas of `deployment`."""
     for domain in state.find(lookups.DOMAINS_BY_BLAMED_DEPLOYMENT, deployment.id):
         yield from ((domain, each) for each in list_troubles(state, domain) if deployment.id in each.deployments)
 
@@ -54,13 +55,13 @@ def describe_trouble(domain: str, trouble: Trouble) -> str:
 
 
 def find_project(app: App) -> str:
-    """Return the same text for all apps that may serve one site together: those of a stack, else the app alone."""
+    """Return a key that groups the apps of one site: the app's stack, or the app itself if it has no stack."""
     namespace = app.spec.namespace
     return f"stack {namespace}" if app.spec.labels.get(STACK_LABEL) == namespace else f"app {app.name}"
 
 
 def map_running_deployments(state: State) -> dict[str, list[Deployment]]:
-    """Return the deployments that are in progress, by the `find_project` of their apps."""
+    """Return the deployments in progress, grouped by the `find_project` key of their apps."""
     found: dict[str, list[Deployment]] = {}
     for app in map(state.apps.__getitem__, state.changing_apps):
         if (deployment := state.find_deployment(app)) is not None and deployment.status is DeploymentStatus.IN_PROGRESS:
@@ -69,9 +70,10 @@ def map_running_deployments(state: State) -> dict[str, list[Deployment]]:
 
 
 def may_be_blamed(state: State, deployment: Deployment, routed_app: str) -> bool:
-    """Return whether new errors at a route of `routed_app` count against `deployment`, which is of the same project.
+    """Return whether new errors on a route of `routed_app` count against a deployment in the same project.
 
-    Errors of another app never roll back an app with data: it may be a database that is still converting its files.
+    An app that writes to volumes is never rolled back for another app's errors, because it may be a database that is
+    still converting its files.
     """
     if deployment.in_place or deployment.one_shot:
         return False
@@ -81,7 +83,7 @@ def may_be_blamed(state: State, deployment: Deployment, routed_app: str) -> bool
 
 
 def list_likely_causes(state: State, app: App) -> Iterator[str]:
-    """Yield what is known to be wrong with the apps of the same stack, such as ``db is stopped``."""
+    """Yield the known problems of apps in the same stack, such as ``db is stopped``."""
     is_in_stack = find_project(app).startswith("stack")
     for other in map(
         state.apps.__getitem__, state.find(lookups.APPS_BY_STACK, app.spec.namespace) if is_in_stack else ()

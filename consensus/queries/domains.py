@@ -1,8 +1,8 @@
-"""Which apps have a domain, and which nodes answer it. Pure.
+"""Queries about which apps own an HTTP domain, and which nodes serve it.
 
-Several apps may share a domain by paths. It belongs to the tenant whose app has it first; so do names that a tenant's
-wildcard covers. Users of some namespaces cannot take requests from the apps of other namespaces. No app has
-the domain of the dashboard and the API.
+Several apps may share a domain under different paths. A domain belongs to the tenant whose app used it first, and so do
+the names that a tenant's wildcard covers. Users who are limited to some namespaces cannot take over requests from apps
+in other namespaces. No app may use the domain of the dashboard and the API.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ def get_api_domain(state: State) -> str | None:
 
 
 def has_domains(state: State) -> bool:
-    """Return whether the nodes answer any domain, so that they need their `get_domain_ports`."""
+    """Return whether any domain is configured, so that nodes must listen on the ports from `get_domain_ports`."""
     return bool(state.apps_by_domain) or get_api_domain(state) is not None
 
 
 def get_domain_ports(state: State) -> tuple[int, int]:
-    """Return the ports of every node at which clients find domains: for HTTP and for HTTPS."""
+    """Return the (HTTP, HTTPS) ports on which every node serves domains."""
     settings = section_of(state.settings, DomainSettings)
     return settings.http_port, settings.https_port
 
 
 def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
-    """Yield the apps that have `domain`, with their specs.
+    """Yield (app name, spec) for each app that uses `domain`, except the app `but`.
 
-    During a deployment, those of its old and new revisions count.
+    During a deployment, the specs of both the old and the new revisions are included.
     """
     for name in sorted(state.apps_by_domain.get(domain, ())):
         if name != but:
@@ -48,7 +48,7 @@ def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[t
         deployment = state.find_deployment(state.apps[name])
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         if deployment is not None and deployment.in_place and deployment.promoted:
-            # A change in place frees the old routes at once.
+            # An in-place change releases the old routes immediately.
             revisions = ()
         for revision in revisions:
             spec = state.specs[name, revision]
@@ -57,13 +57,13 @@ def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[t
 
 
 def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | None:
-    """Return the app, other than `but`, that has the domain and the path of `route`."""
+    """Return the app, other than `but`, that already uses the domain and path of `route`, or None."""
     owners = (name for name, spec in list_domain_specs(state, route.domain, but=but) if route.key in spec.route_keys)
     return next(owners, None)
 
 
 def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
-    """Return whether `domain` belongs to another tenant than that of `namespace`."""
+    """Return whether `domain` belongs to a different tenant than `namespace` does."""
     if not state.tenants:
         return False
     own = state.tenant_by_namespace.get(namespace)
@@ -75,9 +75,9 @@ def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
 
 
 def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
-    """Return whether `route` would claim a domain or a path of a namespace that is not among the `own` ones.
+    """Return whether `route` would take over a domain or path from a namespace that is not in `own`.
 
-    On a domain that namespaces share, each has the paths below its routes.
+    On a domain that several namespaces share, each namespace owns the paths below its routes.
     """
     domain = route.domain
     held = [
@@ -107,7 +107,7 @@ def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
 
 
 def find_domain_problem(state: State, node: Node, domain: str) -> str:
-    """Return why `node` does not answer `domain`; "" if it does."""
+    """Return why `node` is not serving `domain`, or "" if it is."""
     if node.status is not NodeStatus.READY:
         return f"the node is {node.status}"
     if (condition := node.condition(ConditionKind.DOMAINS_CLOSED)) is None:

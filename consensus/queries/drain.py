@@ -1,4 +1,4 @@
-"""The progress of a node's drain, and the reasons why tasks and volumes with copies are still on the node."""
+"""Reports the progress of a node drain, and why tasks and replicated volumes are still on the node."""
 
 from __future__ import annotations
 
@@ -31,12 +31,14 @@ from consensus.store.state import State
 
 
 class Remaining(Struct, frozen=True):
-    """A task that is still on the node, and the reason. `blocked` means that it does not leave without a user's
-    action, and `pinned` that its data on the node is the cause, which no other node can remove.
+    """A task or other resource that is still on a draining node, with the reason.
 
-    `volume` is the volume with copies whose move it waits for. One that no task on the node mounts has an entry of its
-    own, without task and app. So has a floating `address` that a provider still routes to the node, and an
-    operation of `stack` that needs the node.
+    `blocked` means that it will not leave without a user's action. `pinned` means that the cause is its data on this
+    node, so adding another node would not help.
+
+    `volume` is the replicated volume whose move the task is waiting for. The following get entries of their own,
+    without a task and app: a volume that no task on the node mounts, a floating `address` that a provider still routes
+    to the node, and an operation of `stack` that needs the node.
     """
 
     task_id: str
@@ -50,7 +52,7 @@ class Remaining(Struct, frozen=True):
 
 
 class DrainProgress(Struct, frozen=True):
-    """The tasks that remain, of the `total` that the node had when the drain began."""
+    """The items that remain on a draining node, out of the `total` that it had when the drain began."""
 
     total: int
     remaining: list[Remaining]
@@ -80,15 +82,16 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
 
 
 def count_available(state: State, app: App) -> int:
-    """Return how many of the app's wanted replicas serve."""
+    """Return the number of the app's replica slots that are serving."""
     serving = (task for task in state.list_app_tasks(app.name) if task.wanted and state.serves(task))
     return len({task.slot for task in serving if not state.is_on_standby(task)})
 
 
 def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]:
-    """Return `tasks` without those that have no node, while the replica that they replace serves on a draining node.
+    """Return `tasks` without the unscheduled successors of replicas that still serve on a draining node.
 
-    They block the drain, and are no failure of their app. For a replica on a lost node, its successor stands.
+    Such successors block the drain, but are not a failure of their app. A replica on a lost node is represented by its
+    successor.
     """
     tasks = omit_succeeded(state, tasks)
     draining = {node.id for node in state.nodes.values() if node.draining and node.holds_tasks}
@@ -97,7 +100,7 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
 
 
 def map_staying(state: State, app: App, tasks: Collection[Task]) -> dict[str, str]:
-    """Return the up-to-date replicas that a drain cannot move, with the successors that find no node, by their ids."""
+    """Map each up-to-date replica that a drain cannot move to its unschedulable successor, by task id."""
     current = [task for task in tasks if (task.revision, task.generation) == (app.revision, app.generation)]
     waiting = {task.slot: task.id for task in current if task.wanted and task.lacks_place}
     serving = (task for task in current if task.slot in waiting and task.wanted and state.serves(task))
@@ -105,11 +108,11 @@ def map_staying(state: State, app: App, tasks: Collection[Task]) -> dict[str, st
 
 
 def is_held(state: State, app: App, task: Task, available: int) -> bool:
-    """Return whether a drain must leave the task on its node, to keep enough replicas of its app available.
+    """Return whether a drain must leave the task on its node to keep enough of the app's replicas available.
 
-    This concerns tasks that must stop before their successor starts: those that must not run twice, or that write to a
-    volume with a single writer. `available` is how many replicas of the app serve now. A restart or a rollout of the
-    app replaces such a task all the same.
+    This applies to tasks that must stop before their successor starts, because they must not run twice or they write to
+    a single-writer volume. `available` is the number of the app's replicas that are serving now. A restart or rollout
+    of the app still replaces such a task.
     """
     node = state.nodes.get(task.node_id or "")
     if node is None or not node.draining or app.rollout or task.generation < app.generation:
@@ -124,21 +127,21 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
 
 
 def waits_for_handover(state: State, app: App, task: Task) -> bool:
-    """Return whether a drain gives the task no successor yet, because the move of its volumes will stop it.
+    """Return whether a drain delays the task's successor because the move of its volumes will stop the task.
 
-    A restart or a rollout of the app replaces such a task all the same.
+    A restart or rollout of the app still replaces such a task.
     """
     return not app.rollout and task.generation == app.generation and find_carrying_group(state, task) is not None
 
 
 def awaits_migration(state: State, app: App, task: Task) -> bool:
-    """Return whether a drain leaves the task alone until it has ended, because it is a running migration."""
+    """Return whether a drain lets the task run to completion because it is a data migration."""
     node = state.nodes.get(task.node_id or "")
     return node is not None and node.draining and migrations.is_unfinished(state, app, task)
 
 
 def outlasts_drain(state: State, task: Task) -> bool:
-    """Return whether the task is the attempt of a hook or a stack's one-off job, which may migrate data."""
+    """Return whether a drain lets the task finish because it is a hook or one-off job that may migrate data."""
     node = state.nodes.get(task.node_id or "")
     if node is None or not node.draining or node.evacuated or task.status.state < TaskState.PREPARING:
         return False

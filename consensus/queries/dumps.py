@@ -1,4 +1,4 @@
-"""Where the commands of a backup schedule run, and whether they may. Pure."""
+"""Queries for database dumps: which container runs a backup schedule's commands, and whether it is allowed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _INDEX = re.compile(r"\[[0-9]+\]")
 
 
 def map_apps(state: State, volume: str) -> dict[str, App]:
-    """Return the apps of a volume's namespace that mount it, by their bare names."""
+    """Return the apps in the volume's namespace that mount it, keyed by name without the namespace."""
     users = {task.app for task in state.list_volume_users(volume)}
     return {
         short(key): app
@@ -31,14 +31,17 @@ def map_apps(state: State, volume: str) -> dict[str, App]:
 
 
 def add_loader(state: State, spec: BackupSpec, kind: str) -> BackupSpec:
-    """Let the schedule of a managed database load dumps of `kind`, which are from before it was managed."""
+    """Return the backup spec with a dump loader added, if the volume belongs to a managed database of `kind`.
+
+    This lets the schedule restore dumps that were made before the database became managed.
+    """
     apps = map_apps(state, spec.volume) if spec.dump is None and spec.volume in state.volumes else {}
     name = next((name for name, app in apps.items() if app.spec.database == kind), None)
     return spec if name is None else replace(spec, dump=Dump(app=name, preset=apps[name].spec.database))
 
 
 def list_replicas(state: State, volume: str, app: str | None) -> list[Task]:
-    """Return the replicas that mount a volume and should run, of the app with the bare name `app`."""
+    """Return the replicas of `app` that mount the volume and should be running. `app` has no namespace."""
     owner = map_apps(state, volume).get(app or "") if volume in state.volumes else None
     if owner is None:
         return []
@@ -46,7 +49,7 @@ def list_replicas(state: State, volume: str, app: str | None) -> list[Task]:
 
 
 def list_powers(state: State, spec: WorkloadSpec) -> set[str]:
-    """Return each access of the containers to their node as text, such as ``privileged`` or ``binds /etc``."""
+    """Return the spec's node-level privileges as strings, such as ``privileged`` or ``binds /etc``."""
     powers = set()
     for path, value in host_access(spec).items():
         for item in value if isinstance(value, list) else [value]:
@@ -59,9 +62,10 @@ def list_powers(state: State, spec: WorkloadSpec) -> set[str]:
 
 
 def explain_unapproved(state: State, schedule: BackupSpec, task: Task) -> str:
-    """Return why the commands of a schedule must not run in `task`; "" if they may.
+    """Return why a schedule's dump commands must not run in `task`, or "" if they may.
 
-    Their author was checked against the app of that time. It may have changed since, or be another one of that name.
+    The author's permissions were checked against the app as it was when the schedule was written. The app may since
+    have changed, or been replaced by another with the same name.
     """
     if task.id not in state.tasks or schedule.volume not in state.volumes:
         return f"container {task.id} is gone"

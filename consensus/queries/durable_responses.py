@@ -1,6 +1,7 @@
-"""Which volumes the routes with `durable_responses` wait for, and which mirrors have their writes. Pure.
+"""Queries for routes with `durable_responses`, which delay a response until its writes are on a mirror.
 
-A request may write through any app that it reaches, so a route covers the replicated volumes of its whole namespace.
+They determine which volumes a response waits for, and which mirrors have the acknowledged writes. A request may write
+through any app that it reaches, so a route covers all replicated volumes in its namespace.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def has_durable_routes(state: State, namespace: str) -> bool:
 
 
 def requires_mirror(state: State, namespace: str) -> bool:
-    """Return whether responses must wait while no mirror can confirm them."""
+    """Return whether responses must keep waiting while no mirror is available to confirm their writes."""
     return any(app.spec.without_copy == "wait" for app in list_durable_apps(state, namespace))
 
 
@@ -40,14 +41,18 @@ def list_gated_groups(state: State, namespace: str) -> list[VolumeGroup]:
 
 
 def is_gated(state: State, group: VolumeGroup) -> bool:
-    """Return whether responses wait for the group's rounds."""
+    """Return whether durable responses wait for this volume group to be replicated."""
     if not has_durable_routes(state, group.namespace):
         return False
     return _is_replicated(state, group) and not _has_only_databases(state, group)
 
 
 def find_sync_interval_s(state: State, group: VolumeGroup) -> float:
-    """Return the time between the group's rounds. Only a mirror with recent rounds can confirm writes or commits."""
+    """Return the interval between the group's replication rounds.
+
+    Synchronous groups always use the shortest interval, because only a mirror with recent rounds can confirm writes or
+    commits.
+    """
     interval_s = merge_policies(state, group.volumes).sync_interval_s
     if interval_s == SYNC_INTERVAL_S or is_synchronous(state, group.namespace, group.keys):
         return SYNC_INTERVAL_S
@@ -55,18 +60,18 @@ def find_sync_interval_s(state: State, group: VolumeGroup) -> float:
 
 
 def is_synchronous(state: State, namespace: str, volumes: Iterable[str]) -> bool:
-    """Return whether durable responses or a managed database wait for the replicas of the volumes."""
+    """Return whether durable responses or a managed database wait for the mirrors of these volumes."""
     servers = (state.apps[row.app] for name in volumes for row in list_volume_databases(state, name))
     return has_durable_routes(state, namespace) or any(app.spec.database for app in servers)
 
 
 def _is_replicated(state: State, group: VolumeGroup) -> bool:
-    """A volume with one copy also has a group while it is being moved."""
+    """Return whether the group has more than one copy. An unreplicated volume also has a group while it moves."""
     return merge_policies(state, group.volumes).copies > 1
 
 
 def _has_only_databases(state: State, group: VolumeGroup) -> bool:
-    """A managed database replicates each commit before it acknowledges it."""
+    """Return whether only managed databases use the group. They replicate each commit before acknowledging it."""
     for name in group.keys:
         servers = {row.app for row in list_volume_databases(state, name) if state.apps[row.app].spec.database}
         if not servers or not find_owners(state, [name]) <= servers:
@@ -75,12 +80,12 @@ def _has_only_databases(state: State, group: VolumeGroup) -> bool:
 
 
 def list_confirming(state: State, group: VolumeGroup) -> list[str]:
-    """Return the mirrors that have every write which a durable route has acknowledged."""
+    """Return the mirrors that have every write that a durable route has acknowledged."""
     return group.in_sync_ids if is_gated(state, group) else []
 
 
 def explain_missing_writes(state: State, group: VolumeGroup, node_id: str) -> str:
-    """Return why the mirror on `node_id` may lack acknowledged commits or requests; "" if it cannot."""
+    """Return why the mirror on `node_id` may lack acknowledged commits or writes, or "" if it has them all."""
     if is_gated(state, group) and node_id not in group.in_sync_ids:
         return f"the copy on node {node_id} may lack writes that durable responses have acknowledged"
     return explain_unconfirmed(state, group, node_id)

@@ -1,4 +1,7 @@
-"""Apps that are stopped, replicas that have ended, and what that means for the apps that depend on them."""
+"""Evaluates `depends_on` between apps, and how stopped apps and ended replicas affect their dependents.
+
+A one-shot is an app that runs to completion, such as a database migration that other apps wait for.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from consensus.store.state import State
 
 
 def is_stopped(state: State, app: App) -> bool:
-    """Return whether the app has no replicas by a user's wish, and no deployment is about to give it some."""
+    """Return whether a user has stopped the app or scaled it to zero, and no deployment is about to add replicas."""
     if app.spec.is_global:
         return app.name in state.stopped_apps
     deployment = _find_forward_deployment(state, app)
@@ -32,20 +35,20 @@ def is_stopped(state: State, app: App) -> bool:
 
 
 def count_replicas_at_start(state: State, app: App) -> int:
-    """Return the number of replicas from before the app was stopped; 0 if there is no record of it."""
+    """Return the replica count from before the app was stopped, or 0 if it was not recorded."""
     stopped = state.stopped_apps.get(app.name)
     return 0 if stopped is None else stopped.replicas
 
 
 def has_ended(task: Task) -> bool:
-    """Return whether waiting for the replica is in vain: it has ended for good, cannot start, or keeps crashing."""
+    """Return whether the replica will never serve: it has exited for good, cannot start, or keeps crashing."""
     status = task.status
     is_stuck = status.started_at_s is None or status.unexpected_restarts >= MOST_RESTARTS
     return status.final or (status.state is TaskState.FAILED and is_stuck)
 
 
 def list_ended_replicas(state: State, app: App) -> list[Task]:
-    """Return the replicas that a start replaces. None while a deployment replaces all of them."""
+    """Return the ended replicas that starting the app replaces. Empty while a deployment is replacing all replicas."""
     deployment = _find_forward_deployment(state, app)
     if deployment is not None and not deployment.in_place:
         return []
@@ -60,10 +63,11 @@ def _is_lost_migration(state: State, app: App, task: Task) -> bool:
 
 
 def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
-    """Return whether the replicas of `spec`, the app's next one, may end, and the old ones must not run again.
+    """Return whether the app is a one-shot: its new replicas may exit, and the old ones must not run again.
 
-    The restart policy does not tell: most compose files have none, for servers too. So an app counts as a one-shot if
-    none of its replicas is left running, or if another app waits for its completion.
+    `spec` is the app's next spec. The restart policy is not enough to decide, because most compose files set none, even
+    for servers. An app therefore counts as a one-shot if none of its replicas is still running, or if another app waits
+    for its completion.
     """
     if spec.restart.policy == "always":
         return False
@@ -72,8 +76,8 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
 
 
 def must_complete(state: State, app: App) -> bool:
-    """Return whether another app, or a job, waits for the completion of this one, or it is a deploy's migration."""
-    # A migration stays one to its end, even if the update that waits for it is aborted.
+    """Return whether another app or a job waits for this app to complete, or it is a deploy's migration."""
+    # An app remains a migration until it ends, even if the update that waits for it is aborted.
     if any(each.revision == get_coming_revision(state, app) for each in list_tracked_runs(state, app)):
         return True
     for job in state.get_members(lookups.JOBS_BY_DEPENDENCY, app.name):
@@ -86,9 +90,10 @@ def must_complete(state: State, app: App) -> bool:
 
 
 def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
-    """Return the dependencies that keep replicas of this revision from getting a node.
+    """Return the unmet dependencies that prevent replicas of this revision from being scheduled.
 
-    Only the start waits. Once a replica of a revision serves, others get a node even if a dependency has failed since.
+    Dependencies apply only to the first start. Once a replica of a revision is serving, other replicas are scheduled
+    even if a dependency has since failed.
     """
     app = state.apps.get(name)
     spec = state.specs.get((name, revision)) if app is None else _get_spec(state, app, revision)
@@ -111,7 +116,7 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
 
 
 def keeps_old_revision(state: State, app: App, revision: int) -> bool:
-    """Return whether the app's update waits for a migration, so that lost replicas of its old revision are replaced."""
+    """Return whether lost replicas are replaced with the old revision, because the update awaits a migration."""
     deployment = _find_forward_deployment(state, app)
     if deployment is None or revision != app.revision or not has_started(state, app, revision):
         return False
@@ -123,7 +128,7 @@ def keeps_old_revision(state: State, app: App, revision: int) -> bool:
 
 
 def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) -> bool:
-    """Return whether a revision is of an earlier deploy than the migrations that the stack has now."""
+    """Return whether a revision predates the stack's current migrations, and so need not wait for them."""
     if state.feature_level >= STACK_STATES:
         return app is not None and has_started(state, app, revision)
     # These rollbacks do not restore one-shots, which keep needing the failed deploy's migration.
@@ -131,7 +136,10 @@ def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) ->
 
 
 def _find_later_migration(state: State, app: App | None, dependency: Dependency) -> AwaitedApp | None:
-    """Return the open deploy's migration while its app still has an earlier version, whose success must not count."""
+    """Return the running deploy's migration as an unmet dependency, while its app is still at an earlier version.
+
+    The success of that earlier version must not satisfy the dependency.
+    """
     if app is None or dependency.condition != "completed" or (other := state.apps.get(dependency.app)) is None:
         return None
     name = short(other.name)
@@ -152,13 +160,16 @@ def _find_later_migration(state: State, app: App | None, dependency: Dependency)
 
 
 def was_one_shot(state: State, app: App) -> bool:
-    """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
+    """Return whether the app's last update treated it as a one-shot.
+
+    The current state cannot be used for this, because a crashed server looks like a one-shot.
+    """
     last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
     return must_complete(state, app) or (last is not None and last.one_shot)
 
 
 def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
-    """Return the existing apps that this revision waits for, directly or through other apps."""
+    """Return the existing apps that this revision is waiting for, directly or transitively."""
     found, unvisited = dict[str, App](), [(app.name, revision)]
     while unvisited:
         for awaited in list_awaited(state, *unvisited.pop()):
@@ -169,13 +180,13 @@ def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
 
 
 def list_dependency_replicas(state: State, app: App) -> list[Task]:
-    """Return the replicas of the apps that the app's next revision depends on, directly or through other apps."""
+    """Return the replicas of all apps that the app's next revision depends on, directly or transitively."""
     names = dict.fromkeys(each.app for each in list_indirect_dependencies(state, [app.name]))
     return [task for name in names if name in state.apps for task in _list_replicas(state, state.apps[name])]
 
 
 def list_indirect_dependencies(state: State, names: Iterable[str]) -> Iterator[Dependency]:
-    """Yield the dependencies of the next revisions of these apps, and those of the apps that they lead to."""
+    """Yield the direct and transitive dependencies of the next revisions of these apps."""
     unvisited = sorted(names)
     seen = set(unvisited)
     while unvisited:
@@ -189,7 +200,7 @@ def list_indirect_dependencies(state: State, names: Iterable[str]) -> Iterator[D
 
 
 def find_failed_dependency(state: State, name: str, revision: int) -> Task | None:
-    """Return an ended replica of another app for which this revision waits in vain, directly or through other apps."""
+    """Return an ended replica that makes a direct or transitive dependency of this revision unsatisfiable, or None."""
     waiting, seen = [(name, revision)], {name}
     while waiting:
         name, revision = waiting.pop()
@@ -212,13 +223,13 @@ def find_failed_dependency(state: State, name: str, revision: int) -> Task | Non
 
 
 def describe_failed_dependency(task: Task) -> str:
-    """Return the message for an app that waits in vain for `task`."""
+    """Return the error message for an app whose dependency, `task`, has ended or failed."""
     verb = "has ended" if task.has_completed else "has failed"
     return f"{short(task.app)}, which it depends on, {verb}: {task.message or task.status.state.word}"
 
 
 def measure_dependency(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
-    """Return the dependency with its progress; None if it is up."""
+    """Return the progress of an unmet dependency, or None if the dependency is satisfied."""
     app = state.apps.get(dependency.app)
     if app is None:
         return AwaitedApp(dependency.app)
@@ -262,7 +273,7 @@ def _is_rolling_back(state: State, app: App) -> bool:
 
 
 def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
-    """Return the app's deployment if it replaces the replicas without a trial or an approval, which may take days."""
+    """Return the app's deployment if it replaces replicas without a trial or manual approval, which may take days."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS or deployment.promoted:
         return None
@@ -275,5 +286,5 @@ def get_coming_revision(state: State, app: App) -> int:
 
 
 def _get_spec(state: State, app: App, revision: int) -> AppSpec:
-    # Changes that do not replace the replicas, such as of `depends_on`, make no new revision.
+    # Changes that do not replace the replicas, such as to `depends_on`, do not create a new revision.
     return app.spec if app.revision == revision else state.specs[app.name, revision]

@@ -1,4 +1,4 @@
-"""Whether the name of a service leads to its virtual address, and which replicas get the connections to that name."""
+"""Service discovery: whether a service's name resolves to its virtual IP, and which replicas get its traffic."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 STABLE_ADDRESSES = 4
-"""The feature level from which all nodes serve virtual addresses on all ports. It is not in `consensus.log.features`,
-because the DNS standby would then keep all commands in its memory."""
+"""The feature level from which all nodes serve virtual addresses on all ports.
+
+It is not defined in `consensus.log.features`, because importing that module would load all command classes into the DNS
+standby process.
+"""
 
 
 def find_endpoint_mode(state: State, service: Service) -> EndpointMode | None:
-    """Return the mode that the service's apps ask for; None if none does. If they disagree, it is `dnsrr`."""
+    """Return the endpoint mode that the service's apps request, or None. If they disagree, `dnsrr` wins."""
     if state.feature_level < STABLE_ADDRESSES:
         return None
     modes = {
@@ -27,21 +30,25 @@ def find_endpoint_mode(state: State, service: Service) -> EndpointMode | None:
 
 
 def has_stable_address(state: State, service: Service) -> bool:
-    """Return whether the service's name leads to its virtual address, and all ports of that to the replicas.
+    """Return whether the service's name resolves to its virtual IP, with all ports forwarded to the replicas.
 
-    External endpoints have only the service's own ports, so the name of a service with them keeps their addresses.
+    External endpoints are reachable only on the service's declared ports, so the name of a service that has any keeps
+    resolving to the endpoints' addresses.
     """
     return bool(service.virtual_ip) and not service.endpoints and find_endpoint_mode(state, service) == "vip"
 
 
 def is_named_as_in_docker(state: State, spec: AppSpec, service: str) -> bool:
-    """Return whether replicas of `spec` have the name of `service` from their start, and not only while they serve."""
+    """Return whether the name of `service` resolves to replicas of `spec` as soon as they start, as in Docker.
+
+    Otherwise it resolves to them only while they are ready to serve.
+    """
     is_asked = spec.own_endpoint_mode is not None and spec.find_virtual_service(service) is None
     return is_asked and state.feature_level >= STABLE_ADDRESSES
 
 
 def is_reached_at_own_nodes(state: State, app: App) -> bool:
-    """Return whether a port of the app or of its services has the mode `host`, so that clients depend on its nodes."""
+    """Return whether a port of the app or its services uses the mode `host`, so clients depend on its nodes."""
     services = (state.services[name] for name in app.service_names if name in state.services)
     return app.spec.has_host_mode or any(port.mode == "host" for service in services for port in service.ports)
 
@@ -55,11 +62,12 @@ def is_endpoint(state: State, task: Task, service: str) -> bool:
 
 
 def list_receivers(state: State, service: Service) -> list[Task]:
-    """Return the replicas that get the connections to the name of `service`.
+    """Return the replicas that receive connections to the name of `service`.
 
-    These are the replicas that serve. While there are none, they are those that run, as under docker compose: a
-    replica may need a client to become healthy. The last resort are replicas that drain before their successors start.
-    A readiness check and a check of the service exist to keep requests away, and do so even then.
+    Normally these are the serving replicas. If there are none, running replicas are used, as in docker compose, because
+    a replica may need a client in order to become healthy. The last resort is replicas that are draining before their
+    successors start. A readiness check or a service health check disables these fallbacks, since its purpose is to keep
+    requests away.
     """
     tasks = list(state.list_service_tasks(service.name))
     serving = [task for task in tasks if is_endpoint(state, task, service.name)]
@@ -70,7 +78,10 @@ def list_receivers(state: State, service: Service) -> list[Task]:
 
 
 def _is_finishing(state: State, task: Task) -> bool:
-    """Return whether the last replica of a dependency is being replaced. Open requests may still connect to it."""
+    """Return whether the task is a dependency's last replica and is being replaced.
+
+    Requests in progress in dependent apps may still connect to it.
+    """
     if task.wanted or task.serving_since_s is None or not state.get_members(lookups.APPS_BY_DEPENDENCY, task.app):
         return False
     node = state.nodes.get(task.node_id or "")

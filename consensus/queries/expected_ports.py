@@ -1,7 +1,7 @@
-"""The ports on which a service will probably listen, although no route or published port says so.
+"""Infers the ports on which a service will probably listen, although no route or published port names them.
 
-Other containers use them, such as the stack's own nginx or the clients of a database. They are inferred, so they only
-delay a replica's readiness for a limited time. `awaited_ports` has the ports that must listen.
+Other containers use these ports, such as the stack's own nginx or the clients of a database. Because they are only
+inferred, they delay a replica's readiness for a limited time. `awaited_ports` covers the ports that must be open.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from consensus.store.state import State
 
 
 class ExpectedPorts(Struct, frozen=True, kw_only=True):
-    """What the cluster knows about the TCP ports of a replica.
+    """The information from which a node infers a replica's TCP ports.
 
     Attributes:
-        replica: the name of the replica, for messages.
-        previous: the ports on which the app has listened last; None at its first start.
-        declared: the container ports of the spec, including those of routes.
-        may_use_image: whether `EXPOSE` of the image may stand for a first start's ports.
-        is_postgres: whether the app is a managed PostgreSQL.
-        max_wait_s: a further limit of the wait, from the timeout of the deploy.
+        replica: the replica's name, for messages.
+        previous: the ports on which the app last listened; None at its first start.
+        declared: the container ports in the spec, including the targets of routes.
+        may_use_image: whether the image's `EXPOSE` ports may be used at the first start.
+        is_postgres: whether the app is a managed PostgreSQL database.
+        max_wait_s: an additional limit on the wait, derived from the deploy's timeout.
     """
 
     replica: str
@@ -44,14 +44,15 @@ def collect_declared_ports(spec: AppSpec) -> frozenset[int]:
 
 
 def find_expected_ports(state: State, task: Task) -> ExpectedPorts | None:
-    """Return what is known about the task's ports; None if its node neither reports them nor waits for them."""
+    """Return what is known about the task's ports, or None if its node neither reports nor waits for them."""
     spec = state.specs[task.app, task.revision]
     if task.run or state.feature_level < INFERRED_PORTS or not (STACK_LABEL in spec.labels or spec.database):
         return None
     observed, deploy = state.observed_ports.get(task.app), find_open_deploy(state, spec.namespace)
     declared, previous = collect_declared_ports(spec), None
     if observed is not None:
-        # A port that was taken off the list has probably gone. Without any list, that says nothing.
+        # A port that was removed from the spec is probably closed now. If the spec lists no ports at all, nothing can
+        # be concluded.
         withdrawn = set(observed.declared) - declared if declared else set()
         previous = frozenset(observed.ports).difference(withdrawn) or frozenset(observed.ports)
     return ExpectedPorts(
@@ -65,16 +66,17 @@ def find_expected_ports(state: State, task: Task) -> ExpectedPorts | None:
 
 
 def awaits_inferred_port(task: Task) -> bool:
-    """Return whether only the node's limited wait for a port keeps a replica from serving."""
+    """Return whether the replica is not serving only because its node is waiting for an inferred port."""
     status = task.status
     runs = task.wanted and status.state is TaskState.RUNNING and status.restart_count < MOST_RESTARTS
     return runs and status.find(FindingKind.INFERRED_PORT) is not None
 
 
 def _may_be_worker(state: State, spec: AppSpec) -> bool:
-    """Return whether no app depends on the service, and another one has the same image and command.
+    """Return whether the service may be a background worker that opens no port.
 
-    Such images choose their role by a variable.
+    That is assumed if no app depends on it and another service has the same image and command. Such images select their
+    role with an environment variable.
     """
     if state.get_members(lookups.APPS_BY_DEPENDENCY, spec.name):
         return False

@@ -1,4 +1,7 @@
-"""What former writers have that their replicas did not get, and the one alert per stack about it. Pure."""
+"""Describes the writes that a volume failover left behind on the former writer, for one alert per stack.
+
+The former writer's data is retained as a "kept copy" and compared with the volume.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ def list_newer_copies(state: State, namespace: str) -> list[KeptCopy]:
 
 
 def describe_comparison(copy: KeptCopy) -> str:
-    """Say what a copy that was kept in a failover has beyond its volume."""
+    """Describe how a copy that was kept after a failover differs from its volume."""
     found = copy.comparison
     if found is None:
         return "not compared yet, so it may have newer data"
@@ -38,7 +41,7 @@ def describe_comparison(copy: KeptCopy) -> str:
 
 
 def describe_losses(copies: Sequence[KeptCopy]) -> str:
-    """Return the message of the alert about `list_newer_copies`."""
+    """Return the alert message for the copies from `list_newer_copies`."""
     namespace = copies[0].namespace
     named = [
         f"copy {copy.id} of volume {short(copy.volume)} on node {copy.node_id} ({describe_comparison(copy)})"

@@ -1,4 +1,7 @@
-"""Whether the first replicas of a new app work. No deployment watches them: there is nothing to roll back to."""
+"""Checks whether the first replicas of a new app are working.
+
+No deployment monitors them, because there is nothing to roll back to.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,14 @@ def choose_watch_s(app: App, default_s: float) -> float:
 
 
 def find_proven_at_s(state: State, app: App, wall_s: float, default_s: float) -> float:
-    """Return when the serving replicas will all have served for the watch, in Unix seconds."""
+    """Return the Unix time at which all serving replicas will have served for the whole monitoring period."""
     watch_s = choose_watch_s(app, default_s)
     since = [find_serving_since_s(task, wall_s) for task in state.list_app_tasks(app.name) if task.serving]
     return max(since) + watch_s if since and watch_s else 0.0
 
 
 def describe_failed_start(state: State, app: App) -> str:
-    """Return why waiting for the app's replicas does not help, with the replica's name; "" if it may."""
+    """Return why the app's first start has failed, naming the replica, or "" if it may still succeed."""
     for task in state.list_app_tasks(app.name):
         status = task.status
         if task.wanted and status.has_wrong_port and not status.serves:

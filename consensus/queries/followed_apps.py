@@ -1,4 +1,7 @@
-"""Apps that restart after an app that they depend on was updated or restarted (`restart` in `depends_on`). Pure."""
+"""Restarts of dependent apps: `restart` in `depends_on` restarts an app after its dependency changes.
+
+Such an app is said to "follow" the dependency. Both updates and manual restarts of the dependency count.
+"""
 
 from __future__ import annotations
 
@@ -12,24 +15,25 @@ from consensus.store.state import State
 
 
 def list_followed(spec: AppSpec) -> list[str]:
-    """Return the apps after which the replicas of `spec` restart."""
+    """Return the dependencies of `spec` that have `restart` set."""
     return [dependency.app for dependency in spec.depends_on if dependency.restart]
 
 
 def has_followers(state: State, name: str) -> bool:
-    """Return whether any app restarts after the app `name`."""
+    """Return whether any app must restart when the app `name` is updated or restarted."""
     dependents = state.get_members(lookups.APPS_BY_DEPENDENCY, name)
     return any(name in list_followed(state.apps[each].spec) for each in dependents)
 
 
 def record_followed(state: State, app: App, spec: AppSpec | None = None, *, starts: bool = True) -> App:
-    """Return `app` with the versions of the apps that it follows.
+    """Return `app` with the current versions of its followed dependencies recorded.
 
-    An app that is still changing keeps its earlier version, so that the replicas restart when it is done.
+    A dependency that is still changing keeps its earlier recorded version, so that the replicas restart once it is
+    done.
 
     Args:
         spec: the app's next spec.
-        starts: whether all replicas start again now.
+        starts: whether all the app's replicas are being started again now.
     """
     names = list_followed(spec or app.spec)
     if not (names or app.followed):
@@ -46,27 +50,27 @@ def record_followed(state: State, app: App, spec: AppSpec | None = None, *, star
 
 
 def awaits_restart(state: State, app: App) -> bool:
-    """Return whether `app` will restart, because an app that it follows was updated or restarted."""
+    """Return whether `app` has a pending restart because a followed dependency was updated or restarted."""
     return any(app.followed.get(name) != _compute_version(state, name) for name in list_followed(app.spec))
 
 
 def must_restart(state: State, app: App) -> bool:
-    """Return whether an app that `app` follows was updated or restarted, and is up again."""
+    """Return whether `app` must restart now, because a followed dependency has changed and is up again."""
     changed = [name for name in list_followed(app.spec) if app.followed.get(name) != _compute_version(state, name)]
     return bool(changed) and not app.rollout and all(_is_done(state, name) for name in changed)
 
 
 def _compute_version(state: State, name: str) -> str:
-    """Return a value that differs after each update that replaces replicas, and after each restart by a user.
+    """Return a version string that changes with each update that replaces replicas, and each restart by a user.
 
-    Other restarts do not count.
+    Other restarts do not change it.
     """
     app = state.apps.get(name)
     return "" if app is None else f"{app.revision}.{app.generation}"
 
 
 def _is_done(state: State, name: str) -> bool:
-    """Return whether all replicas of an app are of its present version, and enough of them are up."""
+    """Return whether all of an app's replicas are at its current version, and enough of them are up."""
     app = state.apps.get(name)
     if app is None or app.rollout:
         return False

@@ -1,4 +1,7 @@
-"""The timestamps of past events that lie in the future, because a clock was ahead or is behind. Pure."""
+"""Finds and corrects stored timestamps that lie in the future because a clock was wrong.
+
+Either the clock was ahead when they were written, or it is behind now.
+"""
 
 from __future__ import annotations
 
@@ -17,24 +20,26 @@ from consensus.store.state import State
 from consensus.store.timestamps import Use, change_times, list_rows
 
 AHEAD_S = 60.0
-"""Less may come from the clocks of two nodes that agree."""
+"""Smaller differences can occur even between two nodes whose clocks are considered to agree."""
 _MAX_BACKOFFS_S: Mapping[type[Struct], float] = {SecondFactor: 3600.0, Run: 360.0, Preview: 60.0}
-"""The longest lockout or backoff of a row. `RewindWaits` is applied by these values, so they must not change."""
+"""The maximum lockout or backoff for each row type. Applying `RewindWaits` depends on these values, so they must not
+change.
+"""
 
 
 def find_future_s(state: State, now_s: float) -> list[float]:
-    """Return the timestamps of all events and waits that are dated in the future. Reads all rows."""
+    """Return the timestamps of all past events and wait starts that lie in the future. Scans all rows."""
     command = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s)
     return [at_s for _, row in list_rows(state) for at_s in list_future_s(row, command)]
 
 
 def restart_waits(row: Struct, command: RewindWaits) -> Any:
-    """Return the row after `command`; the same object if nothing changes."""
+    """Return the row with its future-dated waits reset by `command`, or the same object if nothing changes."""
 
     def correct(owner: Struct, use: Use, at_s: float) -> float:
         if not command.after_s < at_s < math.inf:
             return at_s
-        # A preview's wait is its lifetime, after which its volumes are deleted.
+        # A preview's wait is its lifetime, after which its volumes are deleted, so it is not reset.
         if use is Use.WAIT and not isinstance(owner, Preview):
             return command.to_s
         if use is Use.DEADLINE and isinstance(owner, Cluster) and owner.token_key_since_s > command.after_s:
@@ -52,7 +57,7 @@ def is_rewound(command: RewindTimes, use: Use, at_s: float) -> bool:
 
 
 def list_future_s(row: Struct, command: RewindTimes) -> list[float]:
-    """Return the times in a row that `command` sets back."""
+    """Return the timestamps in a row that `command` would rewind."""
     found_s: list[float] = []
 
     def note(_: Struct, use: Use, at_s: float) -> float:

@@ -1,4 +1,4 @@
-"""The stacks that follow a git repository. Pure."""
+"""Queries about stacks that a pipeline deploys from a git repository."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.store.state import State
 
 
 def find_stack_pipeline(state: State, stack: str) -> Pipeline | None:
-    """Return the pipeline that deploys `stack`; None if the stack follows no repository."""
+    """Return the pipeline that deploys `stack`, or None if the stack is not deployed from git."""
     key = find_key(map_namespaces(state, "pipelines"), stack, stack)
     return None if key is None or state.pipelines[key].spec.stack_config is None else state.pipelines[key]
 
@@ -36,19 +36,22 @@ def list_newest_runs(state: State, pipeline: Pipeline) -> list[PipelineRun]:
 
 
 def find_last_result(state: State, pipeline: Pipeline) -> PipelineRun | None:
-    """Return the newest run that has succeeded or failed. The alert `pipeline-failed` follows this run."""
+    """Return the newest run that has succeeded or failed. The alert `pipeline-failed` reflects this run."""
     results = (PipelineRunStatus.SUCCESS, PipelineRunStatus.FAILED)
     return next((run for run in list_newest_runs(state, pipeline) if run.status in results), None)
 
 
 def find_wanted_run(state: State, pipeline: Pipeline) -> PipelineRun | None:
-    """Return the newest run that knows its commit, apart from rollbacks. The stack should run that commit."""
+    """Return the newest run with a known commit, excluding rollbacks. The stack should be running that commit."""
     runs = (run for run in list_newest_runs(state, pipeline) if run.reason != "rollback")
     return next((run for run in runs if run.commit is not None and run.commit.hash), None)
 
 
 def map_rotated_secrets(state: State, pipeline: Pipeline, since_s: float) -> dict[str, str]:
-    """Return the named secrets that got a new value after this time, by variable; "" for `variables_secret`."""
+    """Return the pipeline's variable secrets that got a new value after `since_s`, by variable name.
+
+    The key "" stands for `variables_secret`.
+    """
     config, home = pipeline.spec.stack_config or PipelineStack(), map_namespaces(state, "secrets")
     named = config.secret_variables | ({"": config.variables_secret} if config.variables_secret else {})
 

@@ -1,4 +1,4 @@
-"""Which node holds each host path of a stack, and whether its backups may read it. Pure."""
+"""Determines which node holds each host path of a stack, and whether the stack's backups may read it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consensus.store.tables import list_keys
 
 
 class NoHolder(Exception):
-    """It is not clear which node has a host path, or that node is not available. The message is for the user."""
+    """The node that has a host path is ambiguous or unavailable. The message is meant for the user."""
 
 
 def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
@@ -35,7 +35,10 @@ def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
 
 
 def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
-    """Return the node for ``/PATH`` or ``NODE:/PATH``. `last` has had the path before. Raises NoHolder."""
+    """Return the node that holds the host path `choice`, given as ``/PATH`` or ``NODE:/PATH``.
+
+    `last` is the node that held the path at the previous backup. Raises NoHolder.
+    """
     named, path = split_choice(choice)
     members = [node for node in state.nodes.values() if is_member(state, node.id)]
     if named:
@@ -57,7 +60,7 @@ def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
 
 
 def plan_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the node of each included path that a backup can read now, and the reason for each other one."""
+    """Return two maps by included host path: the node of each readable path, and the problem of each other path."""
     homes, problems = dict[str, str](), dict[str, str]()
     mounted = map_mounted(state, row.stack) if row.settings.include else {}
     last = {} if row.last_good is None else row.last_good.report.host_paths

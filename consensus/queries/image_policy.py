@@ -1,4 +1,4 @@
-"""What the security policies say of images. Pure: the cluster and the API ask the same functions."""
+"""Evaluates container images against security policies. The state machine and the API share these functions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _SHOWN = 3
 
 
 class Objection(Struct, frozen=True):
-    """What a policy has against an image. `blocks`: whether the image is refused."""
+    """A policy violation by an image. `blocks` is whether the image is refused, rather than only warned about."""
 
     policy: str
     text: str
@@ -38,7 +38,7 @@ class Objection(Struct, frozen=True):
 
 
 def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
-    """Return the policies that hold in `namespace`, by id. `default` holds only where no other one does."""
+    """Return the policies that apply to `namespace`, sorted by id. `default` applies only if no other does."""
     own = [
         policy
         for _, policy in sorted(state.image_policies.items())
@@ -51,8 +51,7 @@ def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
 
 
 def list_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
-    """Return the images of all containers of `spec`, its hooks and variants, with their digests where these are
-    known."""
+    """Return the images of the spec's containers, hooks and A/B variants, pinned to digests where known."""
     images = [spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers)]
     own = spec.update_strategy if isinstance(spec, AppSpec) else None
     return list(dict.fromkeys([*images, *named_images(strategy or own)]))
@@ -69,7 +68,7 @@ def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: 
 
 
 def find_objections(policy: SecurityPolicy, registry: str, scan: ImageScan | None, now_s: float) -> Iterator[Objection]:
-    """Yield what the policy has against an image of `registry`. `scan`: its latest result."""
+    """Yield the policy's violations by an image from `registry`. `scan` is the image's latest scan result."""
     allowed = [host.lower() for host in policy.allowed_registries]
     if allowed and registry not in allowed:
         text = f"its registry, {registry}, is not one of {', '.join(policy.allowed_registries)}"
@@ -101,14 +100,14 @@ def describe_findings(findings: Sequence[Finding]) -> str:
 def judge_images(
     state: State, images: Iterable[str], namespace: str, now_s: float, *, scans: Mapping[str, ImageScan] = {}
 ) -> Iterator[tuple[str, Objection]]:
-    """Yield the images to which the policies of `namespace` object, with the objections.
+    """Yield (image, violation) for each violation of the policies of `namespace`.
 
-    `scans`: results that `state` may not have yet, by `scan_key`.
+    `scans` holds scan results that `state` may not have yet, by `scan_key`.
     """
     policies = list_policies(state, namespace)
     for image in images:
         scan = scans.get(scan_key(image)) or state.image_scans.get(scan_key(image))
-        # What was pushed to the cluster has a digest, too, but comes from no registry outside.
+        # An image that was pushed to the cluster also has a digest, but does not come from an external registry.
         registry = LOCAL if state.find_held_image(image, namespace) is not None else registry_of(image)
         for policy in policies:
             for objection in find_objections(policy, registry, scan, now_s):
@@ -116,21 +115,21 @@ def judge_images(
 
 
 def describe_objection(image: str, objection: Objection) -> str:
-    """Return the objection as a message."""
+    """Format a policy violation as a message."""
     name, at, _ = image.partition("@")
     verb = "refuses" if objection.blocks else "warns of"
     return f"security policy {objection.policy!r} {verb} image {name if at else image}: {objection.text}"
 
 
 class Brought(Struct, frozen=True):
-    """The images that a command brings to an app or job of `namespace`."""
+    """The images that a command introduces to an app or job in `namespace`."""
 
     namespace: str
     images: list[str]
 
 
 def list_brought_images(state: State, command: AnyCommand) -> Iterator[Brought]:
-    """Yield the images on which the policies decide when `command` is applied."""
+    """Yield the images that must be checked against the policies when `command` is applied."""
     match command:
         case Batch():
             for part in command.commands:
@@ -161,7 +160,7 @@ def _list_changed_images(state: State, name: str, change: Change, strategy: Stra
 
 
 def find_new_images(state: State, name: str, images: Iterable[str]) -> list[str]:
-    """Return those of `images` that neither the job `name` nor a kept revision of the app `name` has."""
+    """Return the `images` that are not already used by the job `name` or by a kept revision of the app `name`."""
     app, job = state.apps.get(name), state.jobs.get(name)
     specs: list[WorkloadSpec | None] = [] if job is None else [job.spec]
     specs += [] if app is None else [state.specs.get((app.name, entry.revision)) for entry in app.history]

@@ -1,4 +1,4 @@
-"""Which tags of an app are watched, and which new images it lacks. Pure."""
+"""Queries for automatic image updates: which of an app's tags are polled, and which updates are due."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from consensus.store.state import State
 
 
 def list_watched(state: State, spec: AppSpec) -> list[tuple[str, str]]:
-    """Return the tags whose digests may change, each with the digest in `spec`; "" if it has none.
+    """Return (tag, current digest) for each of the spec's images that is polled for updates.
 
-    Two kinds of apps do not follow images that the cluster holds. A stack's builds belong to its deploys, which may
-    have failed. And whoever may push an image need not have the right to run it with access to the node.
+    The digest is "" if the spec has none. Images stored in the cluster are skipped for two kinds of apps. For a stack's
+    apps, builds belong to the stack's deploys, which may have failed. For apps with access to the node, a user who may
+    push an image might not be allowed to run it with that access.
     """
     follows_held = STACK_LABEL not in spec.labels and (not host_access(spec) or is_delegated(spec))
     containers: list[AppSpec | SideContainer] = [spec, *spec.side_containers]
@@ -29,7 +30,7 @@ def list_watched(state: State, spec: AppSpec) -> list[tuple[str, str]]:
 
 
 def list_new_images(state: State, app: App) -> list[NewImage]:
-    """Return the results of the last look that still concern the app."""
+    """Return the image updates from the last check that still apply to the app."""
     check = state.image_checks.get(app.name)
     if check is None or not check.images:
         return []
@@ -38,7 +39,7 @@ def list_new_images(state: State, app: App) -> list[NewImage]:
 
 
 def list_due_images(state: State, app: App) -> list[NewImage]:
-    """Return the new images that are to be rolled out now. An app that is stopped or being changed gets them later."""
+    """Return the new images to roll out now. An app that is stopped or being updated gets them later."""
     updates = app.spec.image_updates
     if updates is None or updates.mode != "auto" or state.image_checks[app.name].problem:
         return []

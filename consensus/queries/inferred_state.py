@@ -1,6 +1,7 @@
-"""How version 0.6.0 inferred what `StackState` now records.
+"""Fallbacks that infer a stack's current deploy and migration state the way version 0.6.0 did.
 
-Only for what has no such record: log entries and clusters below feature level 7, and their recovery points.
+`StackState` now records this information. Use these functions only where no such record exists: for log entries and
+clusters below feature level 7, and for their recovery points.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ from consensus.store.state import State
 
 
 def infer_current_deploy(state: State, stack: str) -> StackDeploy | None:
-    """Return the newest successful deploy. A later restore, or its undo, continues the search at its source's time."""
+    """Return the newest successful deploy, taking restores into account.
+
+    If a restore or its undo came after that deploy, the search continues from the time of the restored data.
+    """
     good = [each for each in _list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
     own = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
     restores = (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_STACK, stack))
@@ -32,17 +36,17 @@ def infer_current_deploy(state: State, stack: str) -> StackDeploy | None:
 
 
 def infer_migrated(state: State, stack: str, app: App | None, revision: int) -> bool:
-    """Return whether a service is of a version that a rollback has restored, whose migrations completed long ago."""
+    """Return whether a service is at a version that a rollback restored, so its migrations are already done."""
     is_update = app is not None and revision != app.revision
     if app is not None and not is_update and _is_aborted(state, app):
         return True
     rows = _list_deploys(state, stack)
-    # Of new revisions, only those of the rollback itself are restored ones.
+    # A new revision counts as restored only if the rollback itself created it.
     return bool(rows) and rows[-1].rollback_changes is not None and not (is_update and rows[-1].status.is_final)
 
 
 def _is_aborted(state: State, app: App) -> bool:
-    """Return whether the app's rollout is returning to a version that served before its stack's open deploy."""
+    """Return whether the app is rolling back to a version that was serving before its stack's running deploy."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.ROLLING_BACK:
         return False

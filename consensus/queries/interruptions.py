@@ -1,6 +1,7 @@
-"""Whether an app without a serving replica is about to have one again, and which sites that affects. Pure.
+"""Classifies an app as serving, briefly interrupted or down, and finds the apps that this affects.
 
-Only dependencies within a namespace count, so that no user can delay the requests or the stop of another user's app.
+Only dependencies within a namespace count, so that no user can delay the requests to another user's app, or delay
+stopping it.
 """
 
 from __future__ import annotations
@@ -43,12 +44,12 @@ def is_switched_off(state: State, app: App) -> bool:
 
 
 def list_dependencies(state: State, app: App) -> list[App]:
-    """Return the services that the app needs while it runs, directly or through others."""
+    """Return the services that the app needs while it runs, directly or transitively."""
     return _walk(state, app, _list_needed)
 
 
 def list_dependents(state: State, app: App) -> list[App]:
-    """Return the apps that have this one among their `list_dependencies`."""
+    """Return the apps that need this app while they run, directly or transitively."""
 
     def list_direct(needed: App) -> Iterable[str]:
         names = state.get_members(lookups.APPS_BY_DEPENDENCY, needed.name)
@@ -72,7 +73,7 @@ def _walk(state: State, start: App, list_next: Callable[[App], Iterable[str]]) -
 
 
 def _is_failing_over(state: State, task: Task) -> bool:
-    """A writer that has lost its lease may still be reported as healthy."""
+    """Return whether the task's volumes are failing over. A writer without a lease may still appear healthy."""
     groups = list_task_groups(state, task)
     return any(each.failover is not None and not each.failover.problem and each.fence == "armed" for each in groups)
 
@@ -92,7 +93,7 @@ def _is_expected(state: State, app: App, task: Task) -> bool:
         return False
     if isinstance(task.wait, AwaitsApps):
         return all(_may_come_up(state, each.name) for each in task.wait.apps)
-    # The scheduler's verdict outlasts its cause for a moment: the predecessor, or the lost writer.
+    # A task stays marked unschedulable for a moment after the cause, its predecessor or the lost writer, is gone.
     return not task.lacks_place or bool(app.rollout or groups)
 
 

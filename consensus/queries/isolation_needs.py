@@ -1,7 +1,8 @@
-"""Which workloads depend on the packet rules of their node, and which may run on nodes that have none. Pure.
+"""Determines which workloads need their node's firewall rules, and which may run on nodes without them.
 
-Every compose stack has networks, so these alone keep no workload off a node without the overlay. A *guard* does: an
-isolated tenant, a clone, a rehearsal, a network policy or `internal`, each of which someone has asked for.
+Only nodes in the overlay network filter packets. Every compose stack has networks, so networks alone do not keep a
+workload off other nodes. A *guard*, meaning isolation that a user explicitly asked for, does: an isolated tenant, a
+cloned stack, a recovery dry run (rehearsal), a network policy or `internal`.
 """
 
 from __future__ import annotations
@@ -16,8 +17,10 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 UNGUARDED_LABEL = "hivemind.unguarded"
-"""The label of a node without the overlay that names the namespaces whose workloads may run on it without their
-guards: ``shop+blog``, or ``*`` for all."""
+"""The node label that lets workloads run without their guards on a node that has no overlay network.
+
+Its value lists the namespaces, as in ``shop+blog``, or is ``*`` for all.
+"""
 _TENANT = "its tenant's isolation"
 _CLONE, _REHEARSAL = "the clone's isolation", "the rehearsal's isolation"
 
@@ -29,7 +32,7 @@ def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
 
 
 def name_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """Return one guard of the tasks of `owner` that have `spec`, in words for messages; "" if they have none."""
+    """Return a description of one guard that applies to the tasks of `owner` with `spec`, or "" if none does."""
     if state.clones and spec.namespace in state.clones:
         return _CLONE
     if state.is_rehearsal:
@@ -44,13 +47,13 @@ def name_guard(state: State, owner: str, spec: AppSpec) -> str:
 
 
 def name_required_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """Return the same, but "" also if the tasks may run without the guard because an older version ran them so."""
+    """Like `name_guard`, but return "" if the tasks are exempt because an older version ran them unguarded."""
     guard = name_guard(state, owner, spec)
     return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt(state, owner) else guard
 
 
 def name_bypass(state: State, spec: AppSpec) -> str:
-    """Return the setting by which `spec` would escape a clone's or a rehearsal's isolation on any node; "" if none."""
+    """Return the setting with which `spec` would escape the isolation of a clone or a dry run, or "" if none."""
     if not (state.is_rehearsal or spec.namespace in state.clones):
         return ""
     if spec.network_mode == "host":
@@ -60,21 +63,24 @@ def name_bypass(state: State, spec: AppSpec) -> str:
 
 
 def accepts_unguarded(node: Node, namespace: str) -> bool:
-    """Return whether an admin lets the workloads of `namespace` run on the node even if it cannot guard them."""
+    """Return whether an admin allows the workloads of `namespace` on this node even if it cannot isolate them."""
     namespaces = node.all_labels.get(UNGUARDED_LABEL, "").replace(",", "+").split("+")
     return namespace in namespaces or "*" in namespaces
 
 
 def may_run_on(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
-    """Return whether their guards let the tasks of `owner` that have `spec` be placed on the node."""
+    """Return whether isolation requirements allow the tasks of `owner` with `spec` to be placed on the node."""
     if (node.filters_packets and not name_bypass(state, spec)) or not name_required_guard(state, owner, spec):
         return True
     return state.feature_level >= GUARDED_PLACEMENT and accepts_unguarded(node, spec.namespace)
 
 
 def find_unguarded(state: State) -> dict[str, float]:
-    """Return `Cluster.unguarded` for a state of an older version: the apps and jobs with guards that may depend on a
-    node without the overlay, because they have a task on one, or have no task on any node."""
+    """Compute `Cluster.unguarded`, the workloads exempt from guards, for a state written by an older version.
+
+    These are the guarded apps and jobs that may rely on a node without the overlay network, because they have a task on
+    such a node or have no task on any node.
+    """
     bare = {node.id for node in state.nodes.values() if not node.filters_packets and node.status is not NodeStatus.LEFT}
     found = {}
     for (owner, _), spec in state.specs.items() if bare else ():

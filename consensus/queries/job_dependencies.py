@@ -1,7 +1,8 @@
-"""What a new version of a scheduled job waits for before its first run. Pure.
+"""Evaluates the dependencies that a new version of a scheduled job waits for before its first run.
 
-As with apps, only the start waits. Once the dependencies were up for a version of the job's containers, that version
-runs whatever becomes of them, also when a rollback brings it back after a failed migration.
+As with apps, dependencies apply only to the first start. Once they have been satisfied for a version of the job's
+containers, that version runs regardless of their later state, even if a rollback brings it back after a failed
+migration.
 """
 
 from __future__ import annotations
@@ -23,17 +24,17 @@ from consensus.store.state import State
 
 
 def hash_containers(spec: JobSpec) -> str:
-    """Return a fingerprint of what the job runs, without when and how often."""
+    """Return a fingerprint of the job's containers, excluding its schedule and run settings."""
     return hashlib.blake2b(msgspec.json.encode(spec.task_spec, order="sorted"), digest_size=12).hexdigest()
 
 
 def is_unreleased(job: Job) -> bool:
-    """Return whether the job has dependencies that were not seen up for its current version."""
+    """Return whether the job has dependencies that have not yet been satisfied for its current version."""
     return bool(job.spec.depends_on) and job.released_for != hash_containers(job.spec)
 
 
 def explain_hold(state: State, job: Job) -> str:
-    """Return why no run of the job may start; "" if one may."""
+    """Return why the job may not start a run, or "" if it may."""
     if is_closed(state, job.spec):
         return "waits for the restore of its stack"
     if not is_unreleased(job):
@@ -46,7 +47,7 @@ def explain_hold(state: State, job: Job) -> str:
 
 
 def list_dependent_jobs(state: State, apps: frozenset[str]) -> set[str]:
-    """Return the jobs that depend on one of `apps`, directly or through other apps."""
+    """Return the jobs that depend on any of `apps`, directly or transitively."""
     if not state.jobs:
         return set()
     reached, unvisited = set(apps), list(apps)
@@ -58,7 +59,10 @@ def list_dependent_jobs(state: State, apps: frozenset[str]) -> set[str]:
 
 
 def _list_needed(state: State, job: Job) -> Iterator[Dependency]:
-    """Yield the job's dependencies, and the migrations behind them: an app's old version is up without these."""
+    """Yield the job's direct dependencies, and the migrations that these depend on.
+
+    The migrations must be checked separately, because an app's old version can be up before they have run.
+    """
     direct = [each.app for each in job.spec.depends_on]
     yield from job.spec.depends_on
     indirect = (each for each in list_indirect_dependencies(state, direct) if each.condition == "completed")
@@ -66,7 +70,7 @@ def _list_needed(state: State, job: Job) -> Iterator[Dependency]:
 
 
 def _has_failed_update(state: State, job: Job, name: str) -> bool:
-    """Return whether the app is up only in its old version, because the update that came with the job's has failed."""
+    """Return whether the app is still at its old version because the update deployed with the job has failed."""
     app = state.apps[name]
     last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
     if last is None or last.created_at_s < job.updated_at_s:

@@ -1,4 +1,4 @@
-"""What a node takes with it when it leaves the cluster. Pure."""
+"""Checks whether a node may leave the cluster, and warns about the data that would be lost."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ _MOST_NAMED = 5
 
 
 def explain_last(state: State, node_id: str) -> str:
-    """Return why the node must stay: there are apps, and all other nodes are away or draining. "" if it may leave."""
+    """Return why the node must stay, or "" if it may leave.
+
+    It must stay if there are apps and all other nodes are lost, removed or draining.
+    """
     if any(not node.draining and not is_away(state, node.id) for node in state.nodes.values() if node.id != node_id):
         return ""
     if all(task.is_ended_attempt for task in state.tasks.values()):
@@ -26,7 +29,7 @@ def explain_last(state: State, node_id: str) -> str:
 
 
 def describe_left_behind(state: State, node_id: str) -> list[str]:
-    """Return a warning for the volumes whose data stays on the machine, and so is lost to the cluster."""
+    """Return warnings for the unreplicated volumes whose data would stay on the machine and be lost to the cluster."""
     volumes = [
         volume
         for _, volume in sorted(state.volumes.items())

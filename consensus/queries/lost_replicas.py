@@ -1,4 +1,4 @@
-"""Replicas on lost nodes. They may still run, so they stay until a successor has taken their place. Pure."""
+"""Queries about replicas on lost nodes. They may still be running, so they are kept until a successor serves."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ def is_on_lost_node(state: State, task: Task) -> bool:
 
 
 def is_stranded(state: State, task: Task) -> bool:
-    """Return whether a wanted task does not serve, and is on a node that cannot start containers."""
+    """Return whether a task should run but is not serving, on a node that cannot start containers."""
     node = state.nodes.get(task.node_id or "")
     return node is not None and node.evacuated and task.wanted and not (state.serves(task) or task.status.final)
 
 
 def omit_succeeded(state: State, tasks: Collection[Task]) -> list[Task]:
-    """Return `tasks` without those on lost nodes whose successor is among them, so that each replica counts once."""
+    """Return `tasks` without the replicas on lost nodes whose successor is also listed, so each counts once."""
     lost = {task.id for task in tasks if is_on_lost_node(state, task)}
     if not lost:
         return list(tasks)
@@ -31,7 +31,7 @@ def omit_succeeded(state: State, tasks: Collection[Task]) -> list[Task]:
 
 
 def list_succeeded(state: State, tasks: Collection[Task]) -> list[Task]:
-    """Return those of `tasks` that only stay on their lost node until their successor serves."""
+    """Return the `tasks` on lost nodes that already have a successor, and are kept only until it serves."""
     if state.feature_level < AWAITED_REPLICAS:
         return []
     replicas = [task for app in {task.app for task in tasks} for task in state.list_app_tasks(app) if not task.run]

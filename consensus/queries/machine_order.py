@@ -1,7 +1,7 @@
-"""Makes the command that creates a cloud machine. Pure.
+"""Builds the Raft command that creates a cloud machine, together with its join token.
 
-The secret of the machine's join token follows from its operation, so that each attempt to create the machine gives it
-the same one, and only its hash is stored.
+The token's secret is derived from the operation id, so every attempt to create the machine uses the same secret, and
+only its hash needs to be stored.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ from consensus.model.node import Node, NodeStatus
 from consensus.store.state import State
 
 JOIN_WITHIN_S = 1200.0
-"""A machine that has not joined by then is deleted. Slow types take 5 minutes, and mirrors of packages may be slow."""
+"""A machine that has not joined within this time is deleted. Slow instance types take 5 minutes, and package mirrors
+may be slow.
+"""
 MOST_SERVERS = 5
 
 
 class UnreachableCluster(Exception):
-    """New machines cannot reach any node. The text says why."""
+    """New machines would be unable to reach any node. The message explains why."""
 
 
 def make_machine_order(
@@ -40,13 +42,13 @@ def make_machine_order(
     created_by: str = "",
     pool: str = "",
 ) -> CreateCloudMachine:
-    """Make the command that creates a cloud machine, and its join token if it joins.
+    """Build the command that creates a cloud machine, with a join token if the machine is to join the cluster.
 
     Args:
         operation: a new UUID.
-        key: the cluster's secret for fingerprints.
+        key: the cluster's secret key for fingerprints.
         now_s: Unix time.
-        scheme: of the URLs of nodes.
+        scheme: the scheme of the nodes' API URLs.
         joins: whether the machine becomes a node.
 
     Raises:
@@ -79,7 +81,7 @@ def derive_token_secret(key: bytes, operation: str) -> str:
 
 
 def list_reachable_nodes(state: State) -> list[Node]:
-    """Return the nodes at which a new machine joins. Raises UnreachableCluster."""
+    """Return the nodes that a new machine can contact to join the cluster. Raises UnreachableCluster."""
     ready = sorted((node for node in state.nodes.values() if node.status is NodeStatus.READY), key=lambda node: node.id)
     nodes = [node for node in ready if not node.draining and not _is_loopback(node.facts.address)]
     if not nodes:

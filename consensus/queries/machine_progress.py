@@ -1,4 +1,4 @@
-"""What a new cloud machine reports about its installation. Pure."""
+"""Authenticates and records the installation progress that a new cloud machine reports."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STAGES = {
     "failed": MachineStage.INSTALL_FAILED,
     "installed": MachineStage.INSTALLED,
 }
-"""By the words of the request."""
+"""Maps the stage names used in progress requests to stages."""
 _MESSAGES = {
     MachineStage.INSTALLING: "it is installing Hivemind",
     MachineStage.INSTALL_FAILED: "its installation failed",
@@ -24,7 +24,10 @@ _MESSAGES = {
 
 
 def find_reporting_machine(state: State, *, stage: str, text: str, proof: str) -> CloudMachine | None:
-    """Return the machine whose join token made `proof`, as `hivemind/cloud/progress.py` does."""
+    """Return the machine whose join token produced the HMAC `proof`, or None.
+
+    `hivemind/cloud/progress.py` computes the proof on the machine.
+    """
     signed = f"hivemind progress 1 {stage} {text}".encode()
     for machine in state.cloud_machines.values():
         token = None if machine.joining is None else state.join_tokens.get(machine.joining.token_id)
@@ -36,10 +39,10 @@ def find_reporting_machine(state: State, *, stage: str, text: str, proof: str) -
 
 
 def plan_progress(state: State, machine: CloudMachine, stage: MachineStage, text: str) -> ReportCloudMachine | None:
-    """Return the command that stores a machine's own report; None if the report changes nothing."""
+    """Return the command that stores a machine's progress report, or None if the report changes nothing."""
     if machine.phase is not MachinePhase.CREATED or machine.node_id:
         return None
-    # The machine tries again and again, and the last error says more than that.
+    # The machine keeps retrying, and its last error is more informative than another "installing".
     if stage is MachineStage.INSTALLING and machine.find_stage() is MachineStage.INSTALL_FAILED:
         return None
     report = make_stage_report(state, machine, stage, text)
@@ -47,7 +50,7 @@ def plan_progress(state: State, machine: CloudMachine, stage: MachineStage, text
 
 
 def make_stage_report(state: State, machine: CloudMachine, stage: MachineStage, text: str = "") -> ReportCloudMachine:
-    """Return the command that moves a machine to `stage`. `text` comes from the machine, such as its error."""
+    """Return the command that moves a machine to `stage`. `text` is a detail from the machine, such as its error."""
     words = " ".join("".join(each if each.isprintable() else " " for each in text).split())
     return ReportCloudMachine(
         name=machine.name,

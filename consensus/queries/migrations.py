@@ -1,4 +1,7 @@
-"""Migrations whose node is lost or drained. They get no successor, because it would repeat work that may be done."""
+"""Queries about a stack's data migrations: one-shot apps that must not be run twice automatically.
+
+A migration whose node is lost or drained gets no successor, because that could repeat work that is already done.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,10 @@ from consensus.store.tables import list_labelled
 
 
 def must_stay(state: State, app: App, task: Task) -> bool:
-    """Return whether the task is a stack's migration that may have started, and that no user has replaced.
+    """Return whether the task is a migration that may have started, and so must not be moved or replaced.
 
-    One that mounts a volume with copies follows that volume, since other services wait for its failover or move.
+    This is false once a user has replaced the task. It is also false for a migration that mounts a replicated volume,
+    which follows the volume because other services wait for its failover or move.
     """
     if state.feature_level < STACK_DEPLOYS or STACK_LABEL not in app.spec.labels or app.spec.is_global:
         return False
@@ -31,12 +35,12 @@ def must_stay(state: State, app: App, task: Task) -> bool:
 
 
 def is_unfinished(state: State, app: App, task: Task) -> bool:
-    """Return whether the task is such a migration, and has not reported its end."""
+    """Return whether the task is a migration that must stay on its node, and has not reported its end."""
     return not task.status.state.terminal and must_stay(state, app, task)
 
 
 def find_lost_node(state: State, app: App) -> Node | None:
-    """Return the lost node on which the app's migration was running; None if there is none."""
+    """Return the lost node on which the app's migration was running, or None."""
     for task in state.list_app_tasks(app.name):
         node = state.nodes.get(task.node_id or "")
         if node is not None and node.status is NodeStatus.LOST and is_unfinished(state, app, task):
@@ -45,7 +49,7 @@ def find_lost_node(state: State, app: App) -> Node | None:
 
 
 def list_running_migrations(state: State, stack: str) -> list[Task]:
-    """Return the stack's migrations that have a node and have not ended. Those on lost nodes may never end."""
+    """Return the stack's scheduled migrations that have not ended, except on lost nodes, where they may never end."""
     return [
         task
         for app in list_labelled(state, "apps", stack, STACK_LABEL, stack)
@@ -56,9 +60,9 @@ def list_running_migrations(state: State, stack: str) -> list[Task]:
 
 
 def needs_request(state: State, app: App) -> bool:
-    """Return whether the app is a migration whose present revision must not run just because its update is aborted.
+    """Return whether the app is a migration whose current revision must not rerun when its update is aborted.
 
-    That is so if its last run has failed or was lost, or if a queued deploy supersedes it.
+    This is the case if its last run failed or was lost, or if a queued deploy supersedes it.
     """
     if has_succeeded(state, app):
         return False
@@ -71,7 +75,7 @@ def needs_request(state: State, app: App) -> bool:
 
 
 def keeps_result(state: State, app: App) -> bool:
-    """Return whether the app is a stack's migration, or completed one-shot, that only a user's command runs again."""
+    """Return whether the app is a migration or completed one-shot that runs again only on a user's command."""
     if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
         return False
     if is_migration(state, app) or has_completed(state, app):

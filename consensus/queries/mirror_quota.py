@@ -1,8 +1,8 @@
-"""What copies on other nodes, and automatic snapshots in use, add to the storage that quotas count. Pure.
+"""Computes the extra storage that volume mirrors and in-use automatic snapshots add to a tenant's quota usage.
 
-The index of `consensus.store.tenancy` counts each volume once. The number of its copies also depends on the volumes
-that are mounted with it and on the cluster's default, so it is computed when it is needed. The index leaves out
-automatic snapshots, because the cluster deletes them. It cannot delete those that are in use, so they count.
+The index in `consensus.store.tenancy` counts each volume once. A volume's number of copies also depends on the volumes
+mounted with it and on the cluster's default, so it is computed on demand. The index omits automatic snapshots, because
+the cluster deletes them. Snapshots that are in use cannot be deleted, so they are counted here.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from consensus.store.tenancy import compute_volume_use, use_of_row, use_of_tenan
 
 
 def count_tenant_use(state: State, tenant: Tenant) -> Use:
-    """Return the numbers that a tenant's quotas are compared with, with each copy of a volume."""
+    """Return the tenant's total usage for quota checks, counting every copy of each volume."""
     further = NOTHING
     for name, copies in map_copies(state, frozenset(tenant.namespaces)).items():
         further += use_of_row(state, "volumes", name)[1].times(copies - 1)
@@ -35,9 +35,9 @@ def count_tenant_use(state: State, tenant: Tenant) -> Use:
 
 
 def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
-    """Return the number of copies of each volume in `namespaces` that is to have several.
+    """Return the desired number of copies of each replicated volume in `namespaces`.
 
-    Unlike `count_copies`, this does not wait until the leader has formed the groups.
+    Unlike `count_copies`, this does not depend on the leader having formed the volume groups yet.
     """
     names = state.find(lookups.COPYING_POLICIES, None, *namespaces)
     if make_default_policy(state, "").copies > 1:
@@ -55,9 +55,9 @@ def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
 
 
 def _list_used_snapshots(state: State, namespaces: Collection[str]) -> set[str]:
-    """Return the automatic snapshots in `namespaces` that an app, a job or a backup schedule has.
+    """Return the automatic snapshots in `namespaces` that an app, job or backup schedule uses.
 
-    All revisions that a deployment may end with count at once, since no later step is refused.
+    All revisions that a deployment could end with are counted up front, because its later steps are never refused.
     """
     if not state.storage_pools:
         return set()
@@ -80,7 +80,10 @@ def _is_wanted(state: State, volume: str) -> bool:
 
 
 def _list_coming(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:
-    """Yield what the new revisions of deployments mount. They count at once, since no later step is refused."""
+    """Yield the volumes that the new revisions of running deployments mount.
+
+    They are counted up front, because a deployment's later steps are never refused.
+    """
     for name in state.changing_apps:
         app = state.apps[name]
         deployment = state.find_deployment(app) if app.spec.namespace in namespaces else None

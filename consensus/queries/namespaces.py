@@ -1,6 +1,7 @@
-"""The namespaces of rows, which namespaces a permission covers, and which ones a command touches.
+"""Namespace authorization for commands: finds the namespaces that a command touches, and checks permissions.
 
-Nodes, users and settings are in no namespace. A permission for some namespaces does not cover them.
+Nodes, users and settings belong to no namespace, so a permission that is limited to some namespaces does not cover
+them.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from consensus.store.state import State
 from consensus.store.tables import TABLES, find_command_table, find_namespace, find_row_namespace
 
 NAMED_TABLES = frozenset(table.name for table in TABLES.values() if table.key == "name" and table.namespaced)
-"""Tables whose rows have names that are unique in their namespace. Rows of other tables have ids."""
+"""The tables whose rows are identified by a name that is unique in its namespace. Rows of other tables have ids."""
 WORKLOADS = ("apps", "jobs")
-"""Their names are unique together, because a task says only the name of the app or job that it belongs to."""
+"""Apps and jobs share one set of names, because a task refers to its app or job only by name."""
 
 
 def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
-    """Return the namespaces of the rows of `tables`, for `consensus.store.names`."""
+    """Return a function that maps a row key in `tables` to its namespace, for use with `consensus.store.names`."""
 
     def home(key: str) -> str | None:
         return next((found for table in tables if (found := find_namespace(state, table, key)) is not None), None)
@@ -33,7 +34,7 @@ def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
 
 
 def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
-    """Return the refusal of a command that touches anything outside the user's `reach`, or None if it is allowed."""
+    """Return a refusal if the command touches anything outside the user's permission scope, otherwise None."""
     if reach is None:
         return None
     for namespace in list_touched(state, command):
@@ -44,9 +45,9 @@ def check_reach(state: State, command: commands.AnyCommand, reach: Reach | None)
 
 
 def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | None]:
-    """Yield the namespaces in which `command` creates, changes or ends something; None for the whole cluster.
+    """Yield the namespaces in which `command` creates, changes or deletes something. None means cluster-wide.
 
-    Missing rows are in no namespace. Applying the command reports them.
+    Rows that do not exist yield nothing. They are reported when the command is applied.
     """
     match command:
         case commands.DeployApp() | commands.CreateJob():
@@ -150,7 +151,7 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.RerunPipeline: ("pipeline_runs", "run_id"),
     commands.CancelPipelineRun: ("pipeline_runs", "run_id"),
 }
-"""For each command about one row: the row's table, and the command's field with the row's key."""
+"""Maps each single-row command to the row's table and the command field that holds the row's key."""
 
 
 def _list_row_namespaces(

@@ -1,7 +1,8 @@
-"""The versions of secrets and configs that an app has yet to get. Pure.
+"""Finds new versions of secrets and configs that must be rolled out to an app automatically.
 
-A rollback lasts: only versions that are newer than those of the latest deployment count (`App.data_versions`).
-The password of an added database is the exception, because its server accepts only the newest.
+A rollback is not undone automatically: only versions newer than those of the app's latest deployment count
+(`App.data_versions`). The password of a database created with `hivemind database add` is the exception, because its
+server accepts only the newest version.
 """
 
 from __future__ import annotations
@@ -22,30 +23,35 @@ from consensus.store.state import State
 
 _NOUNS = {"secrets": "secret", "config_files": "config"}
 PASSWORD_ATTEMPTS = 3
-"""How often the leader deploys an app for one password. Each attempt restarts the server, so they must end."""
+"""How many times the leader tries to deploy an app for one password. Each attempt restarts the server, so attempts are
+limited.
+"""
 
 
 class NewVersions(Struct, frozen=True):
-    """What is new for an app, such as ``secret db-password has version 3``, and since when in Unix seconds."""
+    """The new versions that are pending for an app.
+
+    `texts` describes them, as in ``secret db-password has version 3``. `since_s` is the Unix time of the latest one.
+    """
 
     texts: list[str]
     since_s: float
 
 
 def takes_newest(state: State, table: str, mount: DataMount) -> bool:
-    """Return whether a deployment gives the mount the newest version."""
+    """Return whether a deployment would update the mount to the newest version."""
     if (row := getattr(state, table).get(mount.name)) is None:
         return False
     return mount.version is None or 0 < mount.skipped < row.version
 
 
 def awaits_version(state: State, app: App, table: str, mount: DataMount) -> bool:
-    """Return whether the leader is going to give a mount of the app the newest version."""
+    """Return whether the leader will automatically update one of the app's mounts to the newest version."""
     if mount.on_change == "none" or not takes_newest(state, table, mount) or is_held(state, app.name):
         return False
     row = getattr(state, table)[mount.name]
     if table == "secrets" and (server := find_following_server(state, row)) is not None:
-        # If the server cannot take the password, its clients keep the one that works.
+        # If the server cannot apply the new password, its clients keep the one that works.
         return _awaits_password(state, app, row) and (
             not is_outdated(server, row) or bool(server.rollout) or _awaits_password(state, server, row)
         )
@@ -62,10 +68,10 @@ def _awaits_password(state: State, app: App, secret: Secret) -> bool:
 
 
 def waits_for_server(state: State, app: App) -> bool:
-    """Return whether the app's deployment for a new database password would fail now.
+    """Return whether deploying the app for a new database password must wait, because it would fail now.
 
-    A client waits until the server runs with that password. A server whose attempt has failed waits until it runs
-    again, so that a lost node does not use up its attempts.
+    A client waits until the server is running with the new password. A server whose attempt has failed waits until it
+    is running again, so that a lost node does not use up its attempts.
     """
     for mount in data_uses.list_data_mounts(app.spec, "secrets"):
         secret = state.secrets.get(mount.name)
@@ -86,7 +92,7 @@ def _describe(table: str, row: Versioned) -> str:
 
 
 def find_new_versions(state: State, app: App) -> NewVersions | None:
-    """Return the versions for which the leader will deploy `app` again; None if there are none."""
+    """Return the new versions for which the leader will redeploy `app`, or None if there are none."""
     texts: dict[str, None] = {}
     since_s = 0.0
     for table in _NOUNS:

@@ -1,4 +1,4 @@
-"""Which addresses lead to a node of the cluster or to its link. Pure."""
+"""Detects addresses that point at a cluster node itself, such as loopback, link-local and metadata addresses."""
 
 from __future__ import annotations
 
@@ -15,13 +15,14 @@ _NODE_RANGES = (
     "172.17.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "fd00:ec2::/32",
 )  # fmt: skip
 _ODD_ADDRESS = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
-"""Resolvers read names such as ``127.1`` and ``0x7f000001`` as addresses."""
+"""Resolvers interpret names such as ``127.1`` and ``0x7f000001`` as IP addresses."""
 
 
 def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> bool:
-    """Return whether `host`, an address or a name, is known to mean a node or its link. Names are not resolved.
+    """Return whether `host`, an address or a name, is known to refer to a node or its local link.
 
-    `at_port_of_apps`: the port is one that nodes have opened for apps, so their public addresses do not count.
+    Names are not resolved. Set `at_port_of_apps` if the target port is one that nodes have opened for apps; the nodes'
+    public addresses then do not count.
     """
     host = host.strip("[]").partition("%")[0].rstrip(".").lower()
     try:
@@ -30,7 +31,7 @@ def is_of_node(state: State, host: str, *, at_port_of_apps: bool = False) -> boo
         return host.rpartition(".")[2] == "localhost" or _ODD_ADDRESS.fullmatch(host) is not None
     text = str(getattr(address, "ipv4_mapped", None) or address)
     network = Network() if state.cluster is None else state.cluster.network
-    # The first address of each subnet of the overlay is its node's.
+    # The first address of each overlay subnet belongs to its node.
     if in_ranges(chain(_NODE_RANGES, network.ranges, network.ranges6), text):
         return True
     return not at_port_of_apps and (

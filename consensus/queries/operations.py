@@ -1,8 +1,11 @@
-"""The table of conflicts between long operations, and the one check of it.
+"""Mutual exclusion between long-running operations, such as backups, deploys, restores and drains.
 
-The state machine checks each `Step` before it stops a task or switches a volume. Failover, fencing, cancellation,
-shutdown and the replacement of lost replicas are no steps, so they never wait. A step that waits claims nothing for its
-next stage, and no step waits for an activity that waits for its present one, so waits form no cycle.
+Each running operation holds claims on volumes, apps and nodes (`claims.py`). Before the state machine stops a task or
+switches a volume, it looks up that `Step` in the conflict table `RULES`, and the step runs, waits or is refused.
+Failover, fencing, cancellation, shutdown and the replacement of lost replicas are not steps, so they never wait.
+
+Waits must not form a cycle. A waiting step claims nothing for its next stage, and no step waits for an activity that
+waits for the step's current stage.
 """
 
 from __future__ import annotations
@@ -42,7 +45,10 @@ from consensus.store.state import State
 
 
 class Rule(Struct, frozen=True):
-    """A step waits for some activities in its scope, is refused during others, and runs during the rest."""
+    """A row of the conflict table: the activities that a step waits for, and those during which it is refused.
+
+    The step runs concurrently with all other activities.
+    """
 
     waits: tuple[Activity, ...] = ()
     refused: tuple[Activity, ...] = ()
@@ -52,7 +58,7 @@ _A = Activity
 _RESTORE = (_A.RESTORE_FETCH, _A.RESTORE_SWAP)
 _UPGRADE = (_A.UPGRADE_CHECK, _A.UPGRADE_CONVERSION)
 _IRREPLACEABLE = (*_UPGRADE, _A.DATA_HOLD)
-"""During these, a database must keep its container."""
+"""During these activities, a database's container must not be replaced."""
 _ONE_VOLUME = (_A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.DUMP_LOAD)
 _DATA_WORK = (*_RESTORE, *_ONE_VOLUME, *_UPGRADE)
 _PARTIAL_DATA = (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION)
@@ -85,14 +91,14 @@ RULES: Mapping[Step, Rule] = {
     Step.DAEMON_RESTART: Rule((_A.HELM_CHANGE, *_DATA_WORK)),
     Step.CLUSTER_MAINTENANCE: Rule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
 }
-"""The manual's table is generated from this one: `python -m scripts.conflict_table`."""
+"""The conflict table. The table in the manual is generated from it with `python -m scripts.conflict_table`."""
 
 
 def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
-    """Yield the claims that keep a step from running now. Without `scope`, it affects the whole namespace.
+    """Yield the claims that prevent a step from running now. Without `scope`, the step affects the whole namespace.
 
-    Below the feature level, only `apply.released_conflicts` applies to commands. Backups and daemon restarts wait at
-    any level, because no command's result depends on that.
+    Below the feature level for this table, only `apply.released_conflicts` applies to commands. Backups and daemon
+    restarts wait at any level, because no command's result depends on that.
     """
     if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
         return
@@ -106,7 +112,7 @@ def find_conflict(state: State, step: Step, stack: str, scope: Scope | None = No
 
 
 def explain_refusal(state: State, step: Step, stack: str, scope: Scope | None = None) -> str:
-    """Return why a step is refused instead of queued; "" if it is not."""
+    """Return why a step is refused rather than queued, or "" if it is not refused."""
     claims = list_claims(state, stack, RULES[step].refused) if state.feature_level >= OPERATIONS else ()
     return next((each.explain_refusal() for each in claims if scope is None or scope.overlaps(each.scope)), "")
 
@@ -120,7 +126,10 @@ def find_volume_conflict(state: State, step: Step, volume: str) -> Claim | None:
 
 
 def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
-    """Return the operations that need a node. They cannot go on while it is lost, so nothing waits for them then."""
+    """Return the claims of operations that need a node and so block `step`.
+
+    The list is empty for a lost node, because those operations cannot make progress there.
+    """
     if is_away(state, node_id):
         return []
     scope = Scope(nodes=frozenset([node_id]))
@@ -129,7 +138,7 @@ def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
 
 
 def _is_overridden(state: State, claim: Claim, node_id: str) -> bool:
-    """A reboot with `--accept-gap` interrupts migrations, so that one which hangs cannot prevent it."""
+    """Return whether a reboot with `--accept-gap` overrides a migration's claim, so a hung one cannot block it."""
     run = find_running_reboot(state)
     return claim.activity is Activity.MIGRATION and run is not None and run.accept_gap and run.step.node_id == node_id
 
@@ -143,19 +152,22 @@ def make_operation_scope(row: Operation) -> Scope | None:
 
 
 def find_switch_conflict(state: State, step: Step, volume: str) -> Claim | None:
-    """Return what keeps a volume from getting other data, unless an operation has already waited its turn for that."""
+    """Return the claim that prevents replacing a volume's data, or None.
+
+    There is no conflict if an operation has already waited for and acquired a claim to replace that data.
+    """
     scope, stack = Scope(volumes=frozenset([volume])), state.volumes[volume].namespace
     turns = (each for each in list_claims(state, stack, _ONE_VOLUME) if each.id in state.operations)
     return None if any(scope.overlaps(each.scope) for each in turns) else find_conflict(state, step, stack, scope)
 
 
 def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
-    """Return what keeps the move of a group from stopping its tasks."""
+    """Return the claim that prevents a volume group's move from stopping its tasks, or None."""
     if group.is_stopping or _is_healing(state, group):
         return None
     claims = list_conflicts(state, Step.MOVE, group.namespace, Scope(volumes=frozenset(group.volumes)))
     for claim in claims:
-        # The databases that load a restore's dumps do not start before their volumes are in the pool.
+        # The databases that load a restore's dumps cannot start until their volumes are in the pool.
         is_awaited = claim.activity is Activity.RESTORE_SWAP and state.restores[claim.id].is_swapped
         if not (_is_overridden(state, claim, group.writer) or (is_awaited and not list_placed_users(state, group))):
             return claim
@@ -163,7 +175,7 @@ def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
 
 
 def _is_healing(state: State, group: VolumeGroup) -> bool:
-    """Return whether the group's apps cannot run on its writer, or are about to lose it."""
+    """Return whether a move is urgent, because the group's apps cannot run on its writer or are about to lose it."""
     writer = state.nodes.get(group.writer)
     if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):
         return True
@@ -173,7 +185,7 @@ def _is_healing(state: State, group: VolumeGroup) -> bool:
 
 
 def find_restore_conflict(state: State, row: Restore) -> Claim | None:
-    """Return what keeps a restore from stopping its stack."""
+    """Return the claim that prevents a restore from stopping its stack, or None."""
     if row.kind == "cluster":
         return None
     scope = make_restore_scope(state, row)
@@ -196,9 +208,9 @@ def _has_lost_data(state: State, key: str) -> bool:
 
 
 def find_rollout_conflict(state: State, rollout: Deployment) -> Claim | None:
-    """Return what keeps a rollout from replacing replicas.
+    """Return the claim that prevents a rollout from replacing replicas, or None.
 
-    A migration that was created with the rollout or after it may be waiting for the new replicas, so it does not count.
+    A migration that was created with or after the rollout may be waiting for the new replicas, so it is ignored.
     """
     tasks = state.list_app_tasks(rollout.app)
     if rollout.in_place or not any(task.node_id is not None and not task.status.state.terminal for task in tasks):
@@ -215,7 +227,10 @@ def find_rollout_conflict(state: State, rollout: Deployment) -> Claim | None:
 
 
 def find_rollback_conflict(state: State, app: App) -> Claim | None:
-    """Return what keeps the app's rollback from stopping replicas. Those that fail are replaced at once."""
+    """Return the claim that prevents the app's rollback from stopping replicas, or None.
+
+    Failing replicas are replaced immediately.
+    """
     rollout = state.find_deployment(app)
     if rollout is None or rollout.status is not DeploymentStatus.ROLLING_BACK:
         return None
@@ -224,7 +239,10 @@ def find_rollback_conflict(state: State, app: App) -> Claim | None:
 
 
 def find_restart_conflict(state: State, app: App) -> Claim | None:
-    """Return what keeps a restart from replacing replicas. Those that fail or lose their node are replaced at once."""
+    """Return the claim that prevents a restart from replacing replicas, or None.
+
+    Replicas that fail or lose their node are replaced immediately.
+    """
     migrates = is_migration(state, app)
     if not app.generation or not (migrates or app.spec.all_volumes):
         return None
@@ -233,7 +251,7 @@ def find_restart_conflict(state: State, app: App) -> Claim | None:
         return None
     scope = Scope(volumes=list_app_volumes(state, app.name), apps=frozenset([app.name]))
     claims = list_conflicts(state, Step.ROLLOUT, app.spec.namespace, scope)
-    # A migration that waits for the end of these replicas must not keep them.
+    # A migration that is waiting for these replicas to end must not block their replacement.
     return next((each for each in claims if not _awaits_end_of(state, each, old)), None)
 
 
@@ -248,7 +266,7 @@ def _awaits_end_of(state: State, claim: Claim, tasks: list[Task]) -> bool:
 
 
 def explain_upgrade_refusal(state: State, app: str) -> str:
-    """Return why an app must keep its spec and its replicas for now; "" if it need not."""
+    """Return why a database upgrade or data hold forbids changing the app's spec or replicas, or ""."""
     if app not in state.databases and not is_held(state, app):
         return ""
     stack = state.databases[app].namespace if app in state.databases else state.apps[app].spec.namespace
@@ -256,13 +274,13 @@ def explain_upgrade_refusal(state: State, app: str) -> str:
 
 
 def find_upgrade_conflict(state: State, database: Database, step: Step) -> Claim | None:
-    """Return what keeps a major upgrade from its check or its conversion."""
+    """Return the claim that blocks the check or conversion step of a database's major upgrade, or None."""
     volumes = frozenset([] if database.data is None else [database.data.volume])
     return find_conflict(state, step, database.namespace, Scope(volumes=volumes, apps=frozenset([database.app])))
 
 
 def is_migration_task(state: State, task: Task) -> bool:
-    """Return whether the task is a migration, a hook, or the attempt of a stack's job without a schedule."""
+    """Return whether the task may migrate data: it is a migration, a hook, or a stack's job without a schedule."""
     if not task.run:
         return task.app in state.apps and is_migration(state, state.apps[task.app])
     stack = state.specs[task.app, task.revision].namespace
@@ -270,7 +288,7 @@ def is_migration_task(state: State, task: Task) -> bool:
 
 
 def find_task_conflict(state: State, task: Task) -> Claim | None:
-    """Return what keeps a migration or a hook from getting a node; None for other tasks."""
+    """Return the claim that prevents a migration or hook from being scheduled. Returns None for other tasks."""
     stack = state.specs[task.app, task.revision].namespace
     if not is_migration_task(state, task):
         return None
@@ -285,5 +303,8 @@ def find_task_conflict(state: State, task: Task) -> Claim | None:
 
 
 def _has_stopping_run(state: State, app: str) -> bool:
-    """A stopped migration keeps working during its grace period, and until its dependents have stopped."""
+    """Return whether a stopped run of the migration may still be working.
+
+    It keeps working during its grace period, and until its dependents have stopped.
+    """
     return any(not task.wanted and may_run(state, task) for task in state.list_app_tasks(app))

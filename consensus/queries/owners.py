@@ -1,4 +1,8 @@
-"""Whether an object may act: the one place that compares it with the present rights of its owner. Pure."""
+"""Authorizes background objects, such as pipelines and backup schedules, against their owner's permissions.
+
+Such an object (a "delegate") acts without an API request. This is the only place that checks it against the owner's
+current permissions. "Power" means node-level privileges.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from consensus.store.tables import list_keys
 
 
 def find_ownership(state: State, delegate: Delegate) -> Ownership | None:
-    """Return None if the object is from an earlier version, and nobody has adopted it."""
+    """Return the object's ownership, or None if it is from an earlier version and no user has adopted it."""
     if delegate.kind == "pipeline":
         return _find_of_pipeline(state, state.pipelines[delegate.key])
     return state.ownerships.get(delegate.id)
@@ -32,26 +36,26 @@ def _find_of_pipeline(state: State, pipeline: Pipeline) -> Ownership | None:
     row = state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None or pipeline.spec.stack_config is None:
         return row
-    # Stacks have had owners before other objects, with all of their power.
+    # Stacks had owners before other objects did, and ran with all of their owner's privileges.
     has_all = pipeline.author_rights == "nodes" or state.feature_level < OWNERS
     power = NodePower(by=pipeline.owner, provisional=True) if has_all else None
     return Ownership(kind="pipeline", key=pipeline.name, owner=pipeline.owner, node_power=power)
 
 
 def trace_keys(state: State, person: Person) -> tuple[ApiKey, ...]:
-    """Return the person's API key, its parent and so on; nothing if there is none, or if it was revoked."""
+    """Return the user's API key followed by its ancestors. Empty if there is no key or it was revoked."""
     key = state.api_keys.get(person.key_id)
     return () if key is None else tuple(trace_lineage(state.api_keys, key))
 
 
 def list_grants(state: State, person: Person) -> tuple[Grant, ...]:
-    """Return the grants that must all allow what is done for `person`, who must exist."""
+    """Return the grants that must all allow an action on behalf of `person`, who must exist."""
     of_keys = (grants.of_key(state, key) for key in trace_keys(state, person))
     return (grants.of_user(state, state.users[person.user_id]), *of_keys)
 
 
 def explain_dead_key(state: State, person: Person, now_s: float) -> str:
-    """Return why the person's API key no longer works; "" if it does, or if there is none."""
+    """Return why the user's API key no longer works, or "" if it works or there is none."""
     keys = trace_keys(state, person)
     if person.key_id and (not keys or keys[-1].parent_id):
         return f"the API key with which {person.user_id} saved the stack was revoked"
@@ -61,7 +65,7 @@ def explain_dead_key(state: State, person: Person, now_s: float) -> str:
 
 
 def explain_absence(state: State, person: Person, now_s: float) -> str:
-    """Return why nothing may act for `person`; "" if something may."""
+    """Return why nothing may act for `person`, such as a deleted user or an expired key, or "" if all is well."""
     if person.user_id not in state.users:
         return f"user {person.user_id} was deleted"
     return explain_lapse(state, person.user_id, now_s) or explain_dead_key(state, person, now_s)
@@ -78,9 +82,10 @@ def may_change_nodes(state: State, person: Person | None, now_s: float) -> bool:
 
 
 def is_powerful(delegate: Delegate, ownership: Ownership | None) -> bool:
-    """Return whether the object counts on power over nodes. Only people with that power may then change what it runs.
+    """Return whether the object relies on node-level privileges.
 
-    A pipeline gets it by a grant. The spec of any other object shows its power, so whoever writes that grants it.
+    If so, only users with those privileges may change what it runs. A pipeline gets them through an explicit grant. For
+    any other object they are visible in its spec, so the user who writes the spec grants them.
     """
     if ownership is None or delegate.kind != "pipeline":
         return delegate.uses_power
@@ -89,15 +94,15 @@ def is_powerful(delegate: Delegate, ownership: Ownership | None) -> bool:
 
 
 def is_guarded(state: State, pipeline: Pipeline) -> bool:
-    """Return whether only people with power over nodes may change what `pipeline` runs."""
+    """Return whether only users with node-level privileges may change what `pipeline` runs."""
     delegate = find_delegate(state, "pipeline", pipeline.name) if pipeline.preview_of is None else None
     return delegate is not None and is_powerful(delegate, find_ownership(state, delegate))
 
 
 def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
-    """Return None if the object has no owner, or does not act by itself."""
+    """Return the object's owner, or None if it has none or never acts automatically."""
     if kind == "pipeline":
-        # Each request of a run asks, and the description of a stack reads all of its apps.
+        # A shortcut: every request of a run calls this, and describing a stack's delegate reads all of its apps.
         pipeline = find_acting_pipeline(state, key)
         ownership = None if pipeline is None else _find_of_pipeline(state, pipeline)
     else:
@@ -107,8 +112,8 @@ def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
 
 
 def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
-    """Return whether the runs of `pipeline` have power over nodes now."""
-    # Nobody has reviewed the files of a pull request, so they get no power even from an admin.
+    """Return whether the runs of `pipeline` currently have node-level privileges."""
+    # The files of a pull request are unreviewed, so they get no privileges even if the owner is an admin.
     if pipeline.preview_of is not None:
         return False
     if (ownership := _find_of_pipeline(state, pipeline)) is None:
@@ -117,11 +122,11 @@ def may_use_power(state: State, pipeline: Pipeline, now_s: float) -> bool:
 
 
 def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
-    """Return why the object may not act for the owner, or for whoever chose a destination; "" if it may."""
+    """Return why the object may not act for its owner or for a user who set a destination, or "" if it may."""
     owner, needs_power = ownership.owner, is_powerful(delegate, ownership)
     if owner is None:
         return "its owner was deleted"
-    # A person whose login has lapsed may have left, so the same objects stop as at a deletion.
+    # A user whose login has lapsed may have left, so the same objects stop as when a user is deleted.
     if (absence := explain_absence(state, owner, now_s)) and (
         delegate.is_exposed or needs_power or owner.user_id not in state.users
     ):
@@ -147,13 +152,13 @@ def _explain_lack(state: State, delegate: Delegate, person: Person) -> str:
 
 
 def map_choosers(state: State, ownership: Ownership) -> dict[str, str]:
-    """Return the part of `chosen_by` that is about the object's present destinations."""
+    """Return the entries of `chosen_by` that refer to the object's current destinations."""
     present = map_destinations(state, ownership.kind, ownership.key) if ownership.chosen_by else {}
     return {field: user_id for field, user_id in sorted(ownership.chosen_by.items()) if field in present}
 
 
 def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
-    """Return why the object may not act with the owner and the power in `ownership`; "" if it may."""
+    """Return why the object may not act with the owner and privileges in `ownership`, or "" if it may."""
     if fault := find_owner_fault(state, delegate, ownership, now_s):
         return fault
     grantor = ownership.owner if ownership.node_power is None else ownership.node_power.by
@@ -164,7 +169,7 @@ def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: fl
 
 
 def explain_stop(state: State, kind: DelegateKind, key: str, now_s: float) -> str:
-    """Return why the object does not act at the Unix time `now_s`, with the way out; "" if it acts."""
+    """Return why the object is stopped at Unix time `now_s` and how to fix that, or "" if it may act."""
     delegate = find_delegate(state, kind, key) if state.feature_level >= OWNERS else None
     ownership = None if delegate is None else find_ownership(state, delegate)
     if delegate is None or ownership is None or not (fault := find_fault(state, delegate, ownership, now_s)):
@@ -184,7 +189,7 @@ def name_subject(kind: DelegateKind, key: str) -> str:
 
 
 def explain_guarded_image(state: State, namespace: str, image: str) -> str:
-    """Return why only people with power over nodes may store an image under this name; "" if others may, too."""
+    """Return why storing an image under this name requires node-level privileges, or "" if it does not."""
     for pipeline in map(state.pipelines.__getitem__, list_keys(state, "pipelines", namespace)):
         # The next commit of a stack may name any image.
         is_taken = pipeline.spec.stack_config is not None or tagged(image) in map(tagged, pipeline.spec.images)

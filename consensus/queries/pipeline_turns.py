@@ -1,4 +1,4 @@
-"""Which runs of pipelines have to wait for others of their tenant. Pure."""
+"""Per-tenant concurrency limit for pipeline runs: decides which runs must queue behind others."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from consensus.store.tenancy import find_limited_tenant
 
 
 class Turns:
-    """Tenants whose CPU or memory is limited have one run at a time that uses containers."""
+    """Tracks each tenant's run slot. A tenant with a CPU or memory quota may have one run using containers at a
+    time.
+    """
 
     def __init__(self, state: State) -> None:
         self._state = state

@@ -1,8 +1,8 @@
-"""First starts and rollouts that wait for a move into the storage pool.
+"""Decides which first starts and rollouts wait for a volume to move into the node's btrfs storage pool.
 
-A new app starts when its volumes are in their final place. For a rollout, the move stops the app's replicas, and their
-successors have the new revision, so both share one restart. Other replicas never wait for the copying, which may take
-hours.
+A new app starts only once its volumes are in their final location. During a rollout, the move stops the app's replicas,
+and their successors get the new revision, so the move and the update share one restart. Other replicas never wait for
+the copy, which may take hours.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from consensus.store.state import State
 
 
 def map_awaited_moves(state: State, tasks: Iterable[Task]) -> dict[str, str]:
-    """Return those of `tasks` that get no node before a move has ended, by id, each with the volume that moves."""
+    """Map the id of each task that cannot be scheduled until a move ends to the volume being moved."""
     found = {task.id: find_stopping_volume(state, task) or _find_misplaced_volume(state, task) for task in tasks}
     return {task_id: volume for task_id, volume in found.items() if volume}
 
 
 def _find_misplaced_volume(state: State, task: Task) -> str:
-    """Return a volume whose coming move would stop the task right after its first start; "" if there is none."""
+    """Return a volume whose upcoming move would stop the task right after its first start, or ""."""
     mounts = state.resolve_spec(task).all_volumes if state.volume_policies else ()
     if not mounts:
         return ""
@@ -39,13 +39,13 @@ def _find_misplaced_volume(state: State, task: Task) -> str:
         deployment = _find_unstarted(state, app)
         is_new = deployment is not None and task.revision in deployment.new_revisions
         return _find_move_for_rollout(state, deployment, names) if deployment is not None and is_new else ""
-    # The move stops all users of a group, also those that mount only its other volumes.
+    # The move stops all users of a volume group, including those that mount only its other volumes.
     together = sorted({each for name in names for each in find_companions(state, name)})
     for name in (each for each in together if awaits_pool_move(state, each)):
         group = find_group(state, name)
         is_older = group is not None and _began_before(group, task.created_at_s)
         is_in_use = any(user.node_id and not user.is_ended_attempt for user in state.list_volume_users(name))
-        # No move stops a run, so one waits only if that delays nothing else.
+        # A move never stops a job run, so a run waits only if that delays nothing else.
         if not ((is_older or is_in_use) if task.run else (is_older and is_in_use)):
             return name
     return ""
@@ -59,13 +59,16 @@ def _is_first_start(state: State, app: App, task: Task) -> bool:
 
 
 def awaits_move(state: State, app: App) -> bool:
-    """Return whether the app's rollout or first start waits for a move, which suspends its deadline."""
+    """Return whether the app's rollout or first start is waiting for a move, which suspends its deadline."""
     unplaced = (task for task in state.list_app_tasks(app.name) if task.wanted and task.node_id is None)
     return rollout_awaits_move(state, app) or any(_find_misplaced_volume(state, task) for task in unplaced)
 
 
 def rollout_awaits_move(state: State, app: App) -> bool:
-    """Return whether the app's rollout waits. A move that was already under way may take hours, and delays none."""
+    """Return whether the app's rollout is waiting for a move.
+
+    A move that was already in progress when the rollout began may take hours, so the rollout does not wait for it.
+    """
     deployment = _find_unstarted(state, app)
     return deployment is not None and bool(_find_move_for_rollout(state, deployment, _list_volumes(state, app)))
 
@@ -88,7 +91,7 @@ def _began_before(group: VolumeGroup, at_s: float) -> bool:
 
 
 def find_move_failed_at_s(state: State, app: App) -> float:
-    """Return when the move that the app has waited for was given up, in Unix seconds; 0 if there is none."""
+    """Return the Unix time at which the move that the app was waiting for was abandoned, or 0 if there is none."""
     if _find_unstarted(state, app) is None:
         return 0.0
     setbacks = (group.setback for name in _list_volumes(state, app) if (group := find_group(state, name)))
@@ -96,7 +99,10 @@ def find_move_failed_at_s(state: State, app: App) -> float:
 
 
 def _find_unstarted(state: State, app: App) -> Deployment | None:
-    """Return the rollout until a new replica is scheduled. A move that keeps failing thus delays it only once."""
+    """Return the app's rollout if none of its new replicas has been scheduled yet, otherwise None.
+
+    A move that keeps failing therefore delays a rollout only once.
+    """
     deployment = state.find_deployment(app) if state.volume_policies else None
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return None

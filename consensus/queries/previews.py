@@ -1,4 +1,7 @@
-"""What is due for the previews of pull requests, and what their pipelines are. Pure."""
+"""The lifecycle of pull request previews: decides each preview's next step, and derives its pipeline.
+
+A preview is a temporary copy of a stack, deployed from a pull request into its own namespace.
+"""
 
 from __future__ import annotations
 
@@ -22,35 +25,37 @@ from consensus.store.tables import list_keys
 
 NEVER = float("inf")
 MOST_WAITING = 100
-"""Of one stack. Anybody may be able to open requests, and each one takes a row."""
+"""The maximum number of waiting previews per stack. Anyone may be able to open pull requests, and each one takes a
+row.
+"""
 _WAITS_FOR_EARLIER = "its earlier containers are still ending"
 
 
 class Step(enum.Enum):
     START = enum.auto()
     EXPLAIN = enum.auto()
-    """Record what the preview waits for."""
+    """Record the reason why the preview is waiting."""
     END = enum.auto()
     EMPTY = enum.auto()
     RELEASE = enum.auto()
-    """Give the emptied namespace back."""
+    """Release the emptied namespace."""
     FORGET = enum.auto()
 
 
 def find_settings(state: State, stack: str) -> PreviewSettings | None:
-    """Return the settings of the previews of `stack`; None if it has no previews."""
+    """Return the stack's preview settings, or None if previews are not enabled."""
     pipeline = find_stack_pipeline(state, stack)
     return None if pipeline is None or pipeline.spec.stack_config is None else pipeline.spec.stack_config.previews
 
 
 def list_previews(state: State, stack: str) -> list[Preview]:
-    """Return the previews of `stack`, with the newest request first."""
+    """Return the previews of `stack`, newest pull request first."""
     rows = (state.previews[key] for key in state.find(lookups.PREVIEWS_BY_STACK, stack))
     return sorted(rows, key=lambda row: -row.request.number)
 
 
 def explain_exclusion(state: State, stack: str, request: PullRequest) -> str:
-    """Return why the settings of `stack` give `request` no preview; "" if they do."""
+    """Return why the stack's settings exclude this pull request from previews, or "" if it qualifies."""
     pipeline, settings = find_stack_pipeline(state, stack), find_settings(state, stack)
     if pipeline is None or settings is None:
         return f"stack {stack!r} has no previews"
@@ -62,13 +67,13 @@ def explain_exclusion(state: State, stack: str, request: PullRequest) -> str:
 
 
 def find_expiry_s(state: State, preview: Preview) -> float | None:
-    """Return when the lifetime of a preview ends, in Unix seconds; None if it has ended, or is about to."""
+    """Return the Unix time at which a preview expires, or None if it has ended or is about to end."""
     settings = find_settings(state, preview.stack)
     return None if settings is None or preview.status == "ended" else preview.since_s + duration_s(settings.lifetime)
 
 
 def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None, str]:
-    """Return the step that is due at the Unix time `now_s`, with the message of END and EXPLAIN."""
+    """Return the step that is due at Unix time `now_s`, or None, and the message for END and EXPLAIN."""
     if preview.status != "ended":
         if reason := explain_exclusion(state, preview.stack, preview.request):
             return Step.END, reason
@@ -93,29 +98,33 @@ def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None
 
 
 def find_due_s(state: State, preview: Preview, now_s: float) -> float:
-    """Return the next Unix time after `now_s` at which a step may be due although nothing else changes."""
+    """Return the next Unix time after `now_s` at which a step may become due without any other change."""
     times_s = (find_expiry_s(state, preview) or preview.since_s + REMEMBERED_S, preview.retry_at_s)
     return min((at_s for at_s in times_s if at_s > now_s), default=NEVER)
 
 
 def find_payer(state: State, parent: Pipeline) -> str:
-    """Return the id of the tenant for whose quotas the previews of `parent` count; "" if only their own limit them.
+    """Return the id of the tenant whose quotas the previews of `parent` count against, or "" if there is none.
 
-    They count once a member has written the stack's settings, which hold the previews' quotas.
+    They count against the stack's tenant once a member of it has written the stack's settings, which include the
+    previews' own quotas.
     """
     is_of_team = parent.author_rights == "namespaces" and state.feature_level >= OWNERS
     return state.tenant_by_namespace.get(parent.namespace, "") if is_of_team else ""
 
 
 def find_login_namespace(state: State, namespace: str) -> str | None:
-    """Return the stack whose registry logins the preview in `namespace` uses; None if it is none, or that of a fork."""
+    """Return the stack whose registry credentials the preview in `namespace` may use.
+
+    Returns None if the namespace is not a preview, or is the preview of a fork.
+    """
     row = state.previews.get(namespace)
     is_trusted = row is not None and row.has_namespace and not row.request.is_fork and state.find_preview_tenant(row)
     return row.stack if row is not None and is_trusted else None
 
 
 def _find_obstacle(state: State, preview: Preview) -> str:
-    """Return why a preview cannot start now; "" if it can."""
+    """Return why a preview cannot start now, or "" if it can."""
     settings, home = find_settings(state, preview.stack), state.find_tenant(preview.stack)
     assert settings is not None
     if sum(row.status == "active" for row in list_previews(state, preview.stack)) >= settings.limit:
@@ -148,7 +157,7 @@ def has_objects(state: State, namespace: str) -> bool:
 
 
 def _has_containers(state: State, namespace: str) -> bool:
-    """Return whether a ready node has containers of `namespace`. A lost node must not hold up the next preview."""
+    """Return whether a ready node has containers of `namespace`. A lost node must not delay the next preview."""
     owners = state.find_labelled_owners(namespace, ())
     tasks = (task for owner in owners for task in state.list_app_tasks(owner))
     own = (task for task in tasks if state.specs[task.app, task.revision].namespace == namespace)
@@ -157,9 +166,10 @@ def _has_containers(state: State, namespace: str) -> bool:
 
 
 def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
-    """Return the pipeline `known` of `preview` with the settings and the owner that follow from those of `parent`.
+    """Return the preview's pipeline, `known`, updated with settings and an owner derived from `parent`.
 
-    It keeps the logins for the git server, which only nodes read, and gets no other secret or variable of `parent`.
+    It keeps the credentials for the git server, which only nodes read, and gets no other secret or variable from
+    `parent`.
     """
     spec, request = parent.spec, preview.request
     assert spec.stack_config is not None
@@ -178,7 +188,7 @@ def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pip
     )
     build = replace(spec.build_config, build_args={})
     if request.is_fork:
-        # Its files could name another repository of the server, which would then be read with the login.
+        # A fork's files could name another repository on the server, which would then be read with these credentials.
         build = replace(build, submodules=False, lfs=False)
     own = replace(
         spec,

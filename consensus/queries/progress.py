@@ -1,4 +1,4 @@
-"""The progress of a deployment. The leader bases its decisions on it, and users can see it."""
+"""Measures the progress of an app's deployment (rollout), both for the leader's decisions and for users."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from consensus.store.state import State
 
 _ROUNDING = 1e-6
 FAILURE_OUTCOMES = {"rollback": "is rolled back", "pause": "is paused", "continue": "continues without it"}
-"""What becomes of a deployment with a replica that fails, by the strategy's `failure_action`."""
+"""Describes what happens to a deployment with a failing replica, for each `failure_action`."""
 
 
 class Progress(Struct, frozen=True, kw_only=True):
     """The progress of a deployment's current step. Times are in Unix seconds.
 
     Attributes:
-        wanted: how many new replicas the step has.
+        wanted: the desired number of new replicas in this step.
         counted: how many of them have served for `min_healthy`, or are allowed to fail.
-        failing: how many of them fail, without those that a manual promotion accepted.
-        unplaced: the first new replica that has no node but a reason for that, or None.
-        counts_next_at_s: when the next serving replica will have served for `min_healthy`; infinite if there is none.
+        failing: how many of them are failing, excluding failures that a manual promotion accepted.
+        unplaced: the first new replica that the scheduler could not place, or None.
+        counts_next_at_s: when the next serving replica will have served for `min_healthy`; infinity if there is none.
         deadline_at_s: when the step fails unless it makes progress.
-        steady_at_s: since when all counted replicas have served.
+        steady_at_s: the time since which all counted replicas have been serving.
     """
 
     wanted: int
@@ -41,9 +41,9 @@ class Progress(Struct, frozen=True, kw_only=True):
 
 
 def list_new_tasks(state: State, app: App, deployment: Deployment) -> list[Task]:
-    """Return the wanted replicas of the new revisions.
+    """Return the replicas of the deployment's new revisions that should be running.
 
-    If the deployment changes an app in place, only those that it added.
+    For an in-place change, only the replicas that the deployment added are returned.
     """
     return [task for task in _list_wanted(state, app, deployment) if not _was_before(task, deployment)]
 
@@ -58,15 +58,15 @@ def _was_before(task: Task, deployment: Deployment) -> bool:
 
 
 def find_serving_since_s(task: Task, wall_s: float) -> float:
-    """Return since when the task has served, by its node's clock.
+    """Return the time since which the task has been serving, by its node's clock.
 
-    If that clock is wrong, since the task was created.
+    If that clock is wrong, return the task's creation time.
     """
     return trust_time_s(task, task.serving_since_s, wall_s)
 
 
 def tolerates(deployment: Deployment) -> bool:
-    """Return whether the deployment continues although replicas fail. An A/B test only loses the failing variant."""
+    """Return whether the deployment continues despite failing replicas. An A/B test only drops the failing variant."""
     return deployment.strategy.failure_action == "continue" or is_still_testing(deployment)
 
 
@@ -76,10 +76,10 @@ def is_still_testing(deployment: Deployment) -> bool:
 
 
 def measure_progress(state: State, app: App, deployment: Deployment, wall_s: float) -> Progress:
-    """Return the progress of a deployment that has begun. `wall_s` is the current Unix time."""
+    """Return the progress of a deployment that has started. `wall_s` is the current Unix time."""
     strategy = deployment.strategy
     current = [task for task in _list_wanted(state, app, deployment) if not state.is_outdated(task)]
-    # A deployment that changes an app in place is judged by the replicas that it adds, not by the older ones.
+    # An in-place deployment is evaluated by the replicas that it adds, not by the older ones.
     tasks = [task for task in current if not _was_before(task, deployment)]
     checked = app.spec.is_checked
     if deployment.new_revisions:
@@ -93,7 +93,7 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
     if deployment.one_shot:
         failing = [task for task in failing if not task.has_completed]
         if must_complete(state, app):
-            # Only the exit code of its last attempt tells whether a migration has worked.
+            # Only the exit code of its last attempt shows whether a migration succeeded.
             failing, count_at_s = list(filter(has_ended, failing)), []
         count_at_s += [wall_s for task in tasks if task.has_completed]
     counted = len(current) - len(tasks) + sum(at_s <= wall_s for at_s in count_at_s)
@@ -117,7 +117,7 @@ def measure_progress(state: State, app: App, deployment: Deployment, wall_s: flo
 
 
 def list_added_route_ports(state: State, app: App, deployment: Deployment) -> frozenset[int]:
-    """Return the ports to which only new routes lead, if the deployment has added them to running replicas."""
+    """Return the ports that only new routes target, if the deployment added those routes to running replicas."""
     old = state.specs.get((app.name, deployment.old_revision))
     if old is None or not (deployment.in_place and deployment.promoted):
         return frozenset()
@@ -125,7 +125,7 @@ def list_added_route_ports(state: State, app: App, deployment: Deployment) -> fr
 
 
 def describe_closed_route(state: State, app: App, deployment: Deployment) -> str:
-    """Return the message of a replica that listens elsewhere than a route that the deployment has added; "" if none."""
+    """Return the message of a replica that is not listening on a newly added route's port, or "" if none."""
     ports = list_added_route_ports(state, app, deployment)
     statuses = (task.status for task in _list_wanted(state, app, deployment)) if ports else ()
     wrong = (status for status in statuses if status.has_wrong_port)
@@ -133,7 +133,7 @@ def describe_closed_route(state: State, app: App, deployment: Deployment) -> str
 
 
 def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
-    """Return whether `max_failure_ratio` allows as many failing new replicas as there are."""
+    """Return whether the number of failing new replicas is within `max_failure_ratio`."""
     if not deployment.strategy.max_failure_ratio or is_still_testing(deployment):
         return False
     failing = sum(task.failing for task in list_new_tasks(state, app, deployment) if not state.is_outdated(task))
@@ -153,9 +153,9 @@ def _count_new_wanted(app: App, deployment: Deployment) -> int:
 
 
 def describe_failures(state: State, app: App, deployment: Deployment) -> str:
-    """Return the messages of the failing new replicas, at most three.
+    """Return up to three messages from the failing new replicas.
 
-    If none fails, those of replicas that are not ready.
+    If none is failing, use the messages of the replicas that are not ready.
     """
     tasks = list_new_tasks(state, app, deployment)
     messages = {task.message or task.health.value for task in tasks if task.failing}
@@ -166,7 +166,7 @@ def describe_failures(state: State, app: App, deployment: Deployment) -> str:
 
 
 def describe_hindrance(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
-    """Return why a new replica of the current step has no node, and what follows from that; "" if all have one."""
+    """Explain why a new replica cannot be scheduled and what will happen next, or return "" if all have a node."""
     unplaced = seen.unplaced
     if unplaced is None:
         return ""

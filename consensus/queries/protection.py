@@ -1,4 +1,4 @@
-"""Which data of apps is on single nodes, and whether copies or backups protect it. Pure."""
+"""Determines whether apps' node-local data is protected by replication, backups, both or neither."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Protection = Literal["stateless", "none", "backups", "copies", "copies_and_backu
 
 
 def list_data_volumes(state: State, task: Task) -> list[Volume]:
-    """Return the volumes on one node to which the task writes, also the anonymous ones."""
+    """Return the node-local volumes that the task writes to, including anonymous ones."""
     mounts = (mount for mount in state.resolve_spec(task).all_volumes if not mount.read_only)
     names = {mount.name for mount in mounts} | {mount.volume for mount in list_anonymous_mounts(state, task)}
     volumes = (state.volumes[name] for name in sorted(names) if name in state.volumes)
@@ -27,14 +27,17 @@ def list_data_volumes(state: State, task: Task) -> list[Volume]:
 
 
 def find_best_schedule(state: State, volume: str) -> BackupSchedule | None:
-    """Return the volume's schedule with the newest good backup, else any that is not suspended."""
+    """Return the volume's backup schedule with the newest good backup, or else any that is not suspended."""
     schedules = (state.backup_schedules[key] for key in state.find(lookups.SCHEDULES_BY_VOLUME, volume))
     useful = [each for each in schedules if each.last_good is not None or not each.spec.suspended]
     return max(useful, key=lambda each: each.last_good.started_at_s if each.last_good else 0.0, default=None)
 
 
 def rate_protection(state: State, apps: Iterable[App]) -> Protection:
-    """Return what all data of the apps has. A backup counts once it was made, and a copy once it is complete."""
+    """Return the protection level that all of the apps' data has.
+
+    A backup counts once it has been made, and a copy once it is complete.
+    """
     names = {volume.name for app in apps for volume in list_app_volumes(state, app)}
     if not names:
         return "stateless"
@@ -47,7 +50,7 @@ def rate_protection(state: State, apps: Iterable[App]) -> Protection:
 
 
 def list_app_volumes(state: State, app: App) -> list[Volume]:
-    """Return the `list_data_volumes` of all replicas, maybe repeatedly. A stopped app has its data, too."""
+    """Return the node-local volumes that the app writes to, even if it is stopped. May contain duplicates."""
     named = (state.volumes.get(mount.name) for mount in app.spec.all_volumes if not mount.read_only)
     of_tasks = (volume for task in state.list_app_tasks(app.name) for volume in list_data_volumes(state, task))
     return [volume for volume in (*named, *of_tasks) if volume is not None and volume.is_bound and not volume.snapshot]

@@ -1,4 +1,4 @@
-"""The users who log in at an OpenID Connect provider."""
+"""Queries about single sign-on users, who log in through an OpenID Connect provider."""
 
 from __future__ import annotations
 
@@ -17,15 +17,19 @@ def find_account(state: State, issuer: str, subject: str) -> ProviderUser | None
 
 
 def find_lapse_s(state: State, account: ProviderUser) -> float | None:
-    """Return the Unix time from which nothing acts for the user without a new login; None if the provider is gone."""
+    """Return the Unix time after which the user must log in again for anything to act on their behalf.
+
+    Returns None if the provider has been deleted.
+    """
     provider = find_provider(state, account.issuer)
     return None if provider is None else account.logged_in_at_s + duration_s(provider.offline_lifetime)
 
 
 def explain_lapse(state: State, user_id: str, now_s: float) -> str:
-    """Return why nothing may act for the user until their next login; "" if it may, as for every local user.
+    """Return why nothing may act for the user until their next login, or "" if it may, as for all local users.
 
-    The cluster hears from a provider only at logins, so the rights of a person who has left must end by themselves.
+    The cluster hears from a provider only at logins, so the permissions of a person who has left must expire
+    automatically.
     """
     account = state.provider_users.get(user_id)
     if account is None:

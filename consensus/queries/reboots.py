@@ -1,4 +1,4 @@
-"""The run of reboots, and the copies that it must not lose. Pure."""
+"""Queries for rolling reboots: the current run, and how many volume copies are available."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from consensus.store.state import State
 
 
 def find_reboot(state: State) -> RebootRun | None:
-    """Return the present or the last run."""
+    """Return the current or most recent rolling reboot, or None."""
     return next(iter(state.reboots.values()), None)
 
 
@@ -19,6 +19,6 @@ def find_running_reboot(state: State) -> RebootRun | None:
 
 
 def count_complete_copies(state: State, group: VolumeGroup) -> int:
-    """Return how many ready nodes beside the writer have all of the group's data."""
+    """Return how many ready nodes other than the writer have a complete copy of the volume group."""
     nodes = (state.nodes.get(mirror.node_id) for mirror in group.mirrors if mirror.current)
     return sum(node is not None and node.status is NodeStatus.READY for node in nodes)

@@ -1,7 +1,7 @@
-"""The best way to recover a volume's data from its backups, and what that would lose. Pure.
+"""Chooses the best way to recover a volume's data from its backups, and describes what would be lost.
 
-All advice for lost data begins with `find_recovery`: that of alerts, `admin restore`, `volume info`, `survival` and
-the dashboard.
+All advice about lost data is based on `find_recovery`: in alerts, `admin restore`, `volume info`, `survival` and the
+dashboard.
 """
 
 from __future__ import annotations
@@ -27,19 +27,23 @@ from consensus.queries.volume_groups import belongs_in_pool, is_in_pool
 from consensus.store.state import State
 
 RecoveryKind = Literal["archive", "files", "dump", "point"]
-"""A database's WAL archive, a backup of the volume's files, a dump, or a recovery point of its whole stack. With
-equally new data, the first is best."""
+"""The source of a recovery: a database's WAL archive, a backup of the volume's files, a dump, or a recovery point of
+the whole stack.
+
+If several have equally recent data, the earliest in this list is preferred.
+"""
 _RANKS: dict[RecoveryKind, int] = {"archive": 2, "files": 1, "dump": 0, "point": -1}
 _MOST_KEPT_COPIES = 3
 
 
 class Recovery(Struct, frozen=True, kw_only=True):
-    """One way to get a volume's data back.
+    """One option for recovering a volume's data.
 
     Attributes:
-        schedule: None for the backup repository.
-        data_at_s: the Unix time of the data; infinite for an archive that keeps up, and 0 if no data is known to exist.
-        database: for an archive, the key of its app.
+        schedule: the backup schedule that holds the data; None for the cluster's backup repository.
+        data_at_s: the Unix time of the data; infinity for a WAL archive that is up to date, and 0 if no data is known
+            to exist.
+        database: for a WAL archive, the key of its app.
     """
 
     kind: RecoveryKind
@@ -50,7 +54,10 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
     @property
     def directory(self) -> str:
-        """The target, if that is a directory. It is lost with the volume's node, unless other nodes mount it too."""
+        """The backup target's path if it is a directory, otherwise "".
+
+        A directory is lost together with the volume's node, unless other nodes mount it too.
+        """
         return self.target.path if isinstance(self.target, DirectoryTarget) else ""
 
     @property
@@ -59,7 +66,7 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
     @property
     def loss(self) -> str:
-        """What this way does not bring back, as a noun phrase."""
+        """A noun phrase that describes the data that this option would lose."""
         if self.data_at_s == math.inf:
             return f"the commits of about the last {ARCHIVE_PERIOD_S:g} s"
         return f"everything written since {format_utc(self.data_at_s)}"
@@ -74,12 +81,14 @@ class Recovery(Struct, frozen=True, kw_only=True):
 def find_recovery(
     state: State, volume: Volume, *, without_node: bool, is_outdated: bool = False, may_be_empty: bool = False
 ) -> Recovery | None:
-    """Return the way that loses the least; None if the volume has no backup.
+    """Return the recovery option that loses the least data, or None if the volume has no backup.
 
     Args:
-        without_node: whether the volume's node is lost, so that a bucket is better than any directory.
-        is_outdated: whether `state` is from a backup, since which the schedules have gone on.
-        may_be_empty: whether a schedule without a known backup counts, too. Its target may have those of others.
+        without_node: whether the volume's node is lost, so that a bucket is preferred over any directory.
+        is_outdated: whether `state` was restored from a backup, so the schedules may have made backups that it does not
+            record.
+        may_be_empty: whether to include schedules without a known backup. Their target may hold the backups of other
+            schedules.
     """
 
     def rank(way: Recovery) -> tuple[bool, bool, float, int]:
@@ -91,7 +100,7 @@ def find_recovery(
 
 
 def is_from_backup(state: State, volume: Volume) -> bool:
-    """Return whether the cluster knows the volume's data only from a backup of its state, and has never seen it."""
+    """Return whether the cluster knows the volume only from a restored state backup, and has never seen its data."""
     copy = find_live_copy(state, volume.name, volume.node_id)
     is_restored = state.cluster is not None and bool(state.cluster.earlier_ids)
     return is_restored and copy is not None and copy.status == "missing" and not copy.engine_name
@@ -121,7 +130,10 @@ def _list_recoveries(state: State, volume: Volume, *, is_outdated: bool) -> Iter
 
 
 def find_archived_until_s(state: State, volume: Volume) -> float:
-    """Return up to when the repository has a database's commits: infinite if it keeps up, and 0 without an archive."""
+    """Return the time up to which the backup repository has a database's commits.
+
+    The result is infinity if the WAL archive is up to date, and 0 if there is no archive.
+    """
     databases = _list_databases(state, volume)
     if not databases or not archives_wal(state, volume.name):
         return 0.0
@@ -133,13 +145,16 @@ def _list_databases(state: State, volume: Volume) -> list[Database]:
 
 
 def format_archive_restore(database: str, namespace: str, *, to: str = "latest", history: str = "") -> str:
-    """Return the command that gives a database the data of its WAL archive. It needs no stop, and no running server."""
+    """Return the CLI command that restores a database from its WAL archive.
+
+    The command works whether or not the server is running.
+    """
     selection = f" --history {history}" if history else ""
     return f"hivemind database restore {in_command(database, namespace)} --to {to}{selection} --replace"
 
 
 def suggest_restore(volume: Volume, recovery: Recovery | None) -> str:
-    """Return the commands that replace a volume's lost data; without a recovery, by a backup in a file.
+    """Return the CLI commands that restore a volume's lost data. If `recovery` is None, they restore from a file.
 
     A dump is loaded by the running app, which therefore needs an empty volume first.
     """
@@ -157,7 +172,10 @@ def suggest_restore(volume: Volume, recovery: Recovery | None) -> str:
 
 
 def mention_archive(state: State, volume: Volume) -> str:
-    """Return a sentence for who gives a database's volume other data, though its WAL archive is the best; else ""."""
+    """Return a hint for a user who is replacing a database's data although its WAL archive is the best source.
+
+    Returns "" if the archive is not the best source.
+    """
     recovery = find_recovery(state, volume, without_node=False)
     if recovery is None or recovery.kind != "archive":
         return ""
@@ -168,7 +186,7 @@ def mention_archive(state: State, volume: Volume) -> str:
 
 
 def describe_missing(state: State, volume: Volume, node_id: str) -> str:
-    """Say that a volume's data is missing on a node, and give the commands to go on."""
+    """Return the message for a volume whose data is missing on a node, with the commands to recover."""
     name, where = short(volume.name), f"-n {volume.namespace}"
     ways = [
         f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
@@ -186,7 +204,10 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
 
 
 def _find_stored_recovery(state: State, volume: Volume) -> Recovery | None:
-    """An alert stores this advice when a command is applied, so it must be the same on nodes of earlier versions."""
+    """Return the recovery option to mention in an alert.
+
+    The alert is stored when a command is applied, so the result must match the result on nodes of earlier versions.
+    """
     if state.feature_level >= RECOVERY_ADVICE:
         is_outdated = is_from_backup(state, volume)
         return find_recovery(state, volume, without_node=is_outdated, is_outdated=is_outdated, may_be_empty=True)

@@ -1,7 +1,7 @@
-"""The volumes that belong to one replica of an app each: `data-2` to the second one.
+"""Queries about per-replica volumes, such as `data-2` for the second replica of an app.
 
-The cluster creates them with a label that names the app. A volume without the label has another purpose, and is not
-taken. A user may create one with the label, for example to restore a backup.
+The cluster creates them with a label that names the app. An existing volume without that label has another purpose and
+is never used for a replica. A user may create a volume with the label, for example to restore a backup.
 """
 
 from __future__ import annotations
@@ -11,13 +11,15 @@ from consensus.model.namespace import short
 from consensus.store.state import State
 
 OWNER = "hivemind.app"
-"""The label of a replica's volume. Its value is the name of the app, without the namespace."""
+"""The label on a per-replica volume. Its value is the app's name without the namespace."""
 _LOOKED_AT = 500
-"""Replicas whose volumes are checked when a command is applied, which must not take long. The scheduler checks all."""
+"""How many replicas' volumes are checked when a command is applied, which must be fast. The scheduler checks all of
+them.
+"""
 
 
 def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
-    """Return a volume that the replica in `slot` would get, and that was not made for the app; "" if there is none."""
+    """Return a volume that replica number `slot` would mount but that does not belong to the app, or ""."""
     for mount in spec.all_volumes:
         name = mount.of_slot(slot).name if mount.per_replica else ""
         # Volumes that were stored while names were unique in the whole cluster have no namespace in their key.
@@ -31,7 +33,7 @@ def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
 
 
 def list_coming_in_pool(state: State, spec: AppSpec, slot: int) -> list[str]:
-    """Return the volumes that are yet to be created for the replica in `slot`, and whose mounts ask for a pool."""
+    """Return the not yet created volumes of replica number `slot` whose mounts request the storage pool."""
     asking = (
         each for each in spec.all_volumes if each.policy and (each.policy.pooled or (each.policy.copies or 1) > 1)
     )
@@ -39,8 +41,7 @@ def list_coming_in_pool(state: State, spec: AppSpec, slot: int) -> list[str]:
 
 
 def make_owner_labels(state: State, name: str) -> dict[str, str]:
-    """Return the label that gives the volume `name` to the app whose replica would mount it; none if there is no
-    such app."""
+    """Return the labels that assign the volume `name` to the app whose replica would mount it, if there is one."""
     for key in state.find_mounting("apps", [name]):
         if any(mount.per_replica and mount.may_mean(name) for mount in state.apps[key].spec.all_volumes):
             return {OWNER: short(key)}
@@ -48,8 +49,7 @@ def make_owner_labels(state: State, name: str) -> dict[str, str]:
 
 
 def explain_taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
-    """Return why the app cannot have `replicas`, if one of them would get a volume that was not made for the app; or
-    ""."""
+    """Return an error if any of the `replicas` would mount a volume that does not belong to the app, otherwise ""."""
     for slot in range(1, min(replicas, _LOOKED_AT) + 1) if spec.has_own_volumes else ():
         if name := short(find_foreign_volume(state, spec, slot)):
             app = short(spec.name)

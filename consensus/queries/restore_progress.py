@@ -1,4 +1,4 @@
-"""What the services of a restored stack are doing, judged by the rules of a deploy."""
+"""Computes the progress of a restored stack's services, using the same rules as for a deploy."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 SYSTEM = DeployAuthor(person=Person(user_id="(cluster)"), username="(cluster)", rights="nodes")
-"""The author of the restores that no user has requested. No user can have this name."""
+"""The author of restores that no user requested. No real user can have this name."""
 
 
 def observe_restore(state: State, row: Restore, now_s: float) -> list[ServiceProgress]:
-    """Return the progress of the services that the present stage waits for."""
+    """Return the progress of the services that the restore's current stage is waiting for."""
     if row.status not in (RestoreStatus.LOADING, RestoreStatus.STARTING):
         return []
     names = (name for name in map(short, list_keys(state, "apps", row.stack)) if name not in row.spared)

@@ -1,4 +1,7 @@
-"""Finds the restores of a stack, and what they hold, replace and keep."""
+"""Queries about stack restores: which containers they keep stopped, what they replace, and how to undo them.
+
+A restore fetches the data, stops the stack, and then replaces its volumes and specs in one step, the "swap".
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ def list_open_restores(state: State) -> list[Restore]:
 
 
 def explain_restoring(state: State, stack: str) -> str:
-    """Return why the stack's data is not its own at the moment; "" if no restore keeps it stopped."""
+    """Return an error message if a restore is keeping the stack stopped, otherwise ""."""
     row = find_newest_restore(state, stack)
     if row is None or not row.is_holding:
         return ""
@@ -61,13 +64,13 @@ def explain_restoring(state: State, stack: str) -> str:
 
 
 def starts_from_restore(state: State, deploy: StackDeploy) -> bool:
-    """Return whether a restore has replaced the stack while the deploy was waiting for it."""
+    """Return whether a restore replaced the stack while the deploy was waiting for that restore."""
     row = state.restores.get(make_restore_id(deploy.stack, deploy.follows_restore))
     return row is not None and row.swapped_at_s is not None and row.swapped_at_s >= deploy.created_at_s
 
 
 def is_held(state: State, spec: WorkloadSpec) -> bool:
-    """Return whether a restore keeps the containers of a stored spec from running."""
+    """Return whether a restore currently prevents the containers of `spec` from running."""
     row = find_newest_restore(state, spec.namespace)
     return row is not None and row.holds(short(spec.name))
 
@@ -77,7 +80,7 @@ def is_task_held(state: State, task: Task) -> bool:
 
 
 def is_closed(state: State, spec: WorkloadSpec) -> bool:
-    """Return whether a restore keeps the domains of an app closed, or the runs of a job from starting."""
+    """Return whether a restore currently blocks an app's domains, or prevents a job's runs from starting."""
     row = find_newest_restore(state, spec.namespace)
     return row is not None and row.closes_domains and short(spec.name) not in row.spared
 
@@ -88,7 +91,7 @@ def is_swapping(state: State, stack: str) -> bool:
 
 
 def find_volume_key(state: State, stack: str, name: str) -> str:
-    """Return the key that a volume has, or will get."""
+    """Return the row key that a volume has, or will have once it is created."""
     return find_or_make_key(map_namespaces(state, "volumes"), stack, name)
 
 
@@ -97,7 +100,7 @@ def find_volume(state: State, stack: str, name: str) -> Volume | None:
 
 
 def has_data(state: State, volume: Volume | None) -> bool:
-    """Return whether the volume has data on a node that is within reach."""
+    """Return whether the volume has data on a reachable node."""
     copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
     return copy is not None and copy.status == "present" and not is_away(state, copy.node_id)
 
@@ -108,7 +111,7 @@ def list_workloads(state: State, stack: str) -> Iterator[WorkloadSpec]:
 
 
 def list_removed(state: State, row: Restore) -> list[str]:
-    """Return the apps and jobs that the restore deletes: those that its stack or Helm releases have gained since."""
+    """Return the apps and jobs that the restore deletes: those added to its stack or Helm releases since the backup."""
     if row.contents is None:
         return []
     wanted = row.contents.objects
@@ -138,7 +141,7 @@ def list_spared(state: State, row: Restore) -> tuple[str, ...]:
 
 
 def is_finished(state: State, spec: WorkloadSpec) -> bool:
-    """Return whether an app outside of stacks has run to its end. A restore must not repeat such a command."""
+    """Return whether a standalone app has run to completion. A restore must not run its command again."""
     if STACK_LABEL in spec.labels or spec.name not in state.apps or spec.name in state.specs_by_awaited_app:
         return False
     tasks = state.list_app_tasks(spec.name)
@@ -160,12 +163,15 @@ def list_held_tasks(state: State, row: Restore) -> list[Task]:
 
 
 def list_running_tasks(state: State, row: Restore) -> list[Task]:
-    """Return those of the held tasks that may still write. A lost node only has data that the swap replaces."""
+    """Return the tasks that must end before the swap and may still be writing.
+
+    Tasks on lost nodes are ignored, because those nodes hold only data that the swap replaces.
+    """
     return [task for task in list_held_tasks(state, row) if task.node_id and not is_away(state, task.node_id)]
 
 
 def is_serving(state: State, row: Restore) -> bool:
-    """Return whether a restore that has not begun stopping would interrupt a replica that serves."""
+    """Return whether a restore that has not yet stopped the stack would interrupt a serving replica."""
     return any(map(state.serves, list_held_tasks(state, replace(row, spared=list_spared(state, row)))))
 
 
@@ -174,14 +180,14 @@ def name_by_digest(image: ClusterImage, version: ImageVersion) -> str:
 
 
 def map_missing_images(state: State, row: Restore) -> dict[str, ImageVersion]:
-    """Return the wanted images that the namespace does not have, by their names with digests."""
+    """Return the images that the restore needs and the namespace lacks, keyed by digest-pinned name."""
     images = () if row.contents is None else row.contents.objects.images
     wanted = {name_by_digest(image, version): version for image in images for version in image.versions}
     return {name: version for name, version in wanted.items() if state.find_held_image(name, row.stack) is None}
 
 
 def list_retained_digests(state: State, stack: str) -> Iterator[str]:
-    """Yield the images that a restore, or its undo, is going to need."""
+    """Yield the digests of the images that a restore or its undo will need."""
     for row in list_restores(state, stack):
         for contents in filter(None, (row.contents, row.previous)):
             yield from (version.digest for image in contents.objects.images for version in image.versions)
@@ -202,12 +208,12 @@ def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tu
 
 
 def find_undoable(state: State, stack: str) -> Restore | None:
-    """Return the last restore that has changed the stack, if it still has the objects from before."""
+    """Return the last restore that changed the stack, if it still holds the previous objects, otherwise None."""
     return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
 
 
 def explain_no_undo(state: State, row: Restore) -> str:
-    """Return why the data from before a restore cannot come back as a whole; "" if it can."""
+    """Return why a restore cannot be fully undone, or "" if it can."""
     for each in row.volumes:
         copy = state.kept_copies.get(each.kept_copy)
         if each.awaits_load and not each.kept_copy:
@@ -222,7 +228,7 @@ def explain_no_undo(state: State, row: Restore) -> str:
 
 
 def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
-    """Return the restore that undoes `row`. `explain_no_undo` must have no objection."""
+    """Return the restore that undoes `row`. Call it only if `explain_no_undo` returns ""."""
     kept = {each.name: state.kept_copies[each.kept_copy] for each in row.volumes if each.kept_copy}
     volumes = (
         VolumeRestore(
@@ -244,7 +250,7 @@ def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restor
         volumes=tuple(volumes),
         contents=None if row.has_only_paths else row.previous,
         paths=tuple(
-            # One that was not applied may have no previous contents to check.
+            # A path that was never applied may have no previous contents to check.
             replace(each, origin=each.token, keeps=(), is_fetched=not each.is_applied, is_applied=False)
             for each in row.paths
         ),
@@ -255,7 +261,10 @@ def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restor
 
 
 def may_prune(state: State, stack: str, now_s: float) -> bool:
-    """Return whether recovery points may expire: not while one is read, or a person may be trying one after another."""
+    """Return whether the stack's recovery points may be pruned.
+
+    They may not while a restore is reading one, or for a day after a restore, as a user may be trying several in turn.
+    """
     if any(row.source.stack == stack and row.source.point for row in list_open_restores(state)):
         return False
     return not any(row.source.point and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))

@@ -1,7 +1,8 @@
-"""Keeps a drain or a cordon from stranding the replicas that an operation stops.
+"""Prevents a node drain or cordon from stranding replicas that a restore, deploy or similar operation stops.
 
-An operation stops nothing while the node with the data takes no containers. If the node is drained later, the
-operation may still start its replicas there. The drain then treats them like any others.
+An operation does not stop replicas while the node with their data accepts no containers. If the node is drained after
+the operation began, the operation may still start its replicas there. The drain then treats them like any other
+replicas.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from consensus.store.tables import list_keys
 
 
 def explain_closed(state: State, node_id: str) -> str:
-    """Return why the node takes no containers, and the remedy; "" if it takes them."""
+    """Return why the node accepts no containers and how to fix that, or "" if it accepts them."""
     node = state.nodes.get(node_id)
     if node is None or node.schedulable:
         return ""
@@ -37,7 +38,7 @@ def explain_closed(state: State, node_id: str) -> str:
 
 
 def explain_no_start(state: State, app: str, node_id: str) -> str:
-    """Return why the node takes no new replica of the app; "" if it does."""
+    """Return why the node accepts no new replica of the app, or "" if it does."""
     if not (reason := explain_closed(state, node_id)):
         return ""
     node = state.nodes[node_id]
@@ -48,7 +49,7 @@ def explain_no_start(state: State, app: str, node_id: str) -> str:
 
 
 def explain_no_restart(state: State, volume: str, node_id: str) -> str:
-    """Return why the replicas that serve from a volume must not stop for data on the node; "" if they may."""
+    """Return an error if the volume's serving replicas could not restart on the node after stopping, otherwise ""."""
     if state.feature_level < STARTABLE_SUCCESSORS or not (reason := explain_closed(state, node_id)):
         return ""
     tasks = (task for task in list_active_users(state, volume) if explain_no_start(state, task.app, node_id))
@@ -57,7 +58,7 @@ def explain_no_restart(state: State, volume: str, node_id: str) -> str:
 
 
 def map_interrupted(state: State, node_id: str) -> dict[str, str]:
-    """Return `Node.interrupted` for a node whose maintenance begins now."""
+    """Compute `Node.interrupted`, the apps that operations are changing, for a node entering maintenance now."""
     if state.feature_level < STARTABLE_SUCCESSORS:
         return {}
     is_last = not any(node.schedulable for node in state.nodes.values() if node.id != node_id)
@@ -65,7 +66,7 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
     for name in sorted(state.changing_apps):
         if not (rollout := state.apps[name].rollout):
             continue
-        # A replicated volume leaves the node, and its rollout waits for that.
+        # A replicated volume moves off the node, and its app's rollout waits for that.
         tasks = [task for task in state.list_app_tasks(name) if not list_task_groups(state, task)]
         if any(is_last or node_id in _list_homes(state, task) for task in tasks):
             found[name] = rollout
@@ -73,7 +74,7 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
 
 
 def _list_stopped(state: State) -> Iterator[str]:
-    """Yield the apps that a restore or a deploy has stopped, or whose data is being replaced or pooled."""
+    """Yield the apps that a restore or deploy has stopped, or whose data is being replaced or moved into the pool."""
     for stack in sorted(state.list_terms(lookups.OPEN_DEPLOYS)):
         yield from (
             find_or_make_key(map_namespaces(state, *WORKLOADS), stack, name) for name in _list_replaced(state, stack)
@@ -95,7 +96,7 @@ def _list_stopped(state: State) -> Iterator[str]:
 
 
 def _list_replaced(state: State, stack: str) -> list[str]:
-    """Return the apps that an open deploy has deleted, which its rollback creates again, and their successors."""
+    """Return the apps that a running deploy has deleted, which a rollback would recreate, and their successors."""
     row = find_open_deploy(state, stack)
     checkpoint = None if row is None else find_checkpoint(state, row)
     before = {} if checkpoint is None else checkpoint.before.apps
@@ -113,7 +114,7 @@ def _list_homes(state: State, task: Task) -> set[str]:
 
 
 def find_interrupted_node(state: State, task: Task) -> str:
-    """Return the node in maintenance that takes the replica, because it can start nowhere else; "" if none."""
+    """Return the node in maintenance that accepts the replica because it can start nowhere else, or ""."""
     node_ids = state.get_members(lookups.NODES_BY_INTERRUPTED_APP, task.app)
     if not node_ids or task.run or task.bound_to or (app := state.apps.get(task.app)) is None:
         return ""

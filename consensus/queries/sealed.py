@@ -1,4 +1,7 @@
-"""Where the replicated state has values that the member key seals: all fields whose names end with `_sealed`."""
+"""Finds and replaces the encrypted values in the replicated state, for rotating the cluster's member key.
+
+These are the fields whose names end with `_sealed`.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,11 @@ from consensus.store.state import State
 
 S = TypeVar("S", bound=Struct)
 TABLES = ("backup_policies", "backup_schedules", "data_keys", "restores", "second_factors", "volumes")
-"""The tables with such fields, besides the cluster's own row."""
+"""The tables that have encrypted fields, in addition to the cluster's own row."""
 
 
 def list_rows(state: State) -> Iterator[Struct]:
-    """Yield the rows that have such fields."""
+    """Yield all rows that can have encrypted fields."""
     if state.cluster is not None:
         yield state.cluster
     for table in TABLES:
@@ -24,7 +27,7 @@ def list_rows(state: State) -> Iterator[Struct]:
 
 
 def list_values(row: Struct) -> Iterator[bytes]:
-    """Yield the sealed values in `row`, at any depth."""
+    """Yield the encrypted values in `row`, at any depth."""
     for name in row.__struct_fields__:
         value = getattr(row, name)
         if isinstance(value, Struct):
@@ -34,7 +37,7 @@ def list_values(row: Struct) -> Iterator[bytes]:
 
 
 def reseal(row: S, successors: Mapping[bytes, bytes]) -> S:
-    """Return `row` with the successors of its sealed values. Values without one stay."""
+    """Return `row` with each encrypted value replaced according to `successors`. Other values are unchanged."""
     changes: dict[str, object] = {}
     for name in row.__struct_fields__:
         value = getattr(row, name)

@@ -1,4 +1,4 @@
-"""Who has a second factor, and who must set one up."""
+"""Queries about two-factor authentication: which users have it, and which must set it up."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ REQUIRE_TOTP = "auth.require_totp"
 
 
 def find_second_factor(state: State, user_id: str) -> SecondFactor | None:
-    """Return the user's second factor if it is turned on."""
+    """Return the user's second factor if it has been confirmed, otherwise None."""
     factor = state.second_factors.get(user_id)
     return factor if factor is not None and factor.is_confirmed else None
 
 
 def must_enrol(state: State, user: User) -> bool:
-    """Return whether the cluster requires a second factor that the user lacks.
+    """Return whether the cluster requires a second factor that the user has not set up.
 
-    Users without a password log in at a provider, which decides about their factors.
+    Users without a password log in through a single sign-on provider, which handles their factors.
     """
-    # Every request asks, so the section is only read where the setting exists.
+    # This runs on every request, so the settings section is parsed only if the setting exists.
     if REQUIRE_TOTP not in state.settings or not user.password_hash:
         return False
     return section_of(state.settings, AuthSettings).require_totp and find_second_factor(state, user.id) is None
 
 
 def is_kept_token(state: State, user: User, token_id: str) -> bool:
-    """Return whether this token turned the user's second factor on, and the credentials have not changed since."""
+    """Return whether this token enabled the user's second factor, and the credentials have not changed since."""
     factor = find_second_factor(state, user.id)
     return factor is not None and (factor.kept_token_id, factor.kept_version) == (token_id, user.credentials_version)

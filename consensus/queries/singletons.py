@@ -1,7 +1,8 @@
-"""Compose services that must not run twice during an update: those with one replica that listens on no port.
+"""Detects compose services that must not run twice during an update: one replica, listening on no port.
 
-Such a service is a scheduler or a worker. An overlap would fire its tasks twice, and it has no clients that would
-notice a gap. Many servers declare no port in a compose file, so the node's observation decides.
+Such a service is a scheduler or a worker. Overlapping replicas would run its tasks twice, and it has no clients that
+would notice a gap. Many servers declare no port in a compose file, so the decision is based on the sockets that the
+node observes.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from consensus.store.state import State
 
 
 def needs_listener_check(state: State, task: Task) -> bool:
-    """Return whether the task's node reports `TaskStatus.listens`."""
+    """Return whether the task's node must check for listening sockets and report `TaskStatus.listens`."""
     return state.feature_level >= PATIENT_ROLLOUTS and not task.run and _may_be_silent(state.resolve_spec(task))
 
 
 def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | None) -> bool:
-    """Return whether the app's replica must end before one of `spec` starts.
+    """Return whether the app's replica must stop before a replica of `spec` starts.
 
-    False if the spec or the strategy asks for an overlap, and if the node could not see the replica's sockets.
+    This is false if the spec or the strategy asks for overlap, or if the node could not inspect the replica's sockets.
     """
     if state.feature_level < PATIENT_ROLLOUTS or not _may_be_silent(spec) or spec.is_global:
         return False
@@ -38,7 +39,10 @@ def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | Non
 
 
 def _hands_over_volume(state: State, app: App, spec: AppSpec) -> bool:
-    """The only writer of a volume never overlaps anyway, and it keeps running until its successor has its image."""
+    """Return whether the replica is the only writer of a volume that its successor takes over.
+
+    Such a replica never overlaps with its successor anyway, and keeps running until the successor's image is pulled.
+    """
     volumes = list_single_writer_volumes(state, app, spec)
     return any(each.type != "hostpath" and each.name in app.spec.written_volumes for each in volumes)
 

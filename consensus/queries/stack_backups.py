@@ -1,4 +1,4 @@
-"""What the backup policy covers, when each stack is due, and which data has no backup. Pure."""
+"""Queries for the cluster's backup policy: what it covers, when each stack is due, and what has no backup."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ REPLACE_REPOSITORY = (
 )
 PENDING = "no backup has succeeded yet"
 FIRST_DELAY_S = 300.0
-"""New stacks and volumes get their first backup after this time, in which applications set themselves up."""
+"""The delay before the first backup of a new stack or volume, which gives applications time to initialize."""
 _RETRY_FIRST_S = 60.0
 _RETRY_MOST_S = 3600.0
 _CLOCK_SLACK_S = 60.0
@@ -51,7 +51,7 @@ def get_stack_backup(state: State, stack: str) -> StackBackup:
 
 
 def is_covered(state: State, stack: str) -> bool:
-    """Return whether the namespace exists, and is not a temporary copy of another one."""
+    """Return whether the policy backs up the namespace: it exists, and is not a preview or a clone."""
     if stack in state.previews or stack in state.clones:
         return False
     return any(state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
@@ -76,7 +76,7 @@ def is_managed(state: State, volume: str) -> bool:
 
 
 def list_volume_patterns(state: State, volume: Volume) -> tuple[str, ...]:
-    """Return what backups exclude within a volume. A managed database needs all of its files."""
+    """Return the patterns of files in a volume that backups exclude. Nothing is excluded for a managed database."""
     patterns = list_patterns(get_stack_backup(state, volume.namespace).settings.exclude, short(volume.name))
     return () if not patterns or is_managed(state, volume.name) else patterns
 
@@ -88,7 +88,7 @@ def list_data_volumes(state: State, stack: str) -> list[Volume]:
 
 
 def list_captured_volumes(state: State, stack: str) -> list[Volume]:
-    """Return the volumes whose data a recovery point must have."""
+    """Return the volumes whose data a recovery point must contain."""
     return [each for each in list_data_volumes(state, stack) if each.type == "local" and _has_data(state, each)]
 
 
@@ -98,7 +98,10 @@ def _has_data(state: State, volume: Volume) -> bool:
 
 
 def find_last_point(state: State, volume: Volume) -> PointResult | None:
-    """Return the stack's last good backup, if that has the volume, and not an earlier one of the same name."""
+    """Return the stack's last good backup if it contains this volume, otherwise None.
+
+    A backup of an earlier volume with the same name does not count.
+    """
     good = get_stack_backup(state, volume.namespace).last_good
     if good is None or short(volume.name) not in good.report.volumes:
         return None
@@ -106,12 +109,12 @@ def find_last_point(state: State, volume: Volume) -> PointResult | None:
 
 
 def find_expected(row: StackBackup) -> PointResult | None:
-    """Return the good backup that the repository should have."""
+    """Return the last good backup that the repository should contain, even if it is currently marked as lost."""
     return row.last_good if row.lost is None else row.lost.result
 
 
 def apply_presence(row: StackBackup, point: str, problem: str) -> StackBackup:
-    """Return the row after a search for `point` in the repository. `problem` is "" if it was found."""
+    """Return the row updated with the result of checking that `point` exists. `problem` is "" if it was found."""
     if (good := find_expected(row)) is None or good.point != point:
         return row
     if problem:
@@ -129,7 +132,7 @@ def describe_loss(row: StackBackup) -> str:
 
 
 def has_backup(state: State, volume: Volume) -> bool:
-    """Return whether the policy or a schedule of its own has backed the volume up."""
+    """Return whether the volume has been backed up, by the policy or by its own schedule."""
     schedules = state.list_backup_schedules(volume.name)
     return find_last_point(state, volume) is not None or any(each.last_good for each in schedules)
 
@@ -148,14 +151,17 @@ def archives_wal(state: State, volume: str) -> bool:
 
 
 def is_removed(state: State, stack: str) -> bool:
-    """Return whether only the volumes of a stack are left. New points would displace those that can start it again."""
+    """Return whether only the volumes of a stack are left.
+
+    Such a stack gets no new backups, because they would displace the backups from which it can be started again.
+    """
     row = get_stack_backup(state, stack)
     had_workloads = any(each is not None and each.report.has_workloads for each in (row.last, row.last_good))
     return had_workloads and not list_workloads(state, stack)
 
 
 def compute_due_s(state: State, stack: str, now_s: float) -> float:
-    """Return the Unix time of the stack's next automatic backup; infinity for never."""
+    """Return the Unix time of the stack's next automatic backup, or infinity if there will be none."""
     policy, row, schedule = state.backup_policy, get_stack_backup(state, stack), get_schedule(state, stack)
     if policy is None or state.is_rehearsal or schedule == OFF or is_removed(state, stack):
         return math.inf
@@ -173,13 +179,13 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
     if row.lost is not None and not row.failures:
         return min(scheduled_s, last.ended_at_s + FIRST_DELAY_S)
     changes = [each.created_at_s for each in volumes if not row.failures and find_last_point(state, each) is None]
-    # A restore replays the newest WAL, which needs the code and the secrets of the newest deploy.
-    # After the loss of the cluster, a stack without data also returns with its newest deploy.
+    # A restore replays the newest WAL, which needs the code and secrets of the newest deploy.
+    # Likewise, if the cluster is lost, a stack without data should come back with its newest deploy.
     needs_code = list_keys(state, "databases", stack) or (not volumes and _has_new_images(state, stack, last))
     deploy = find_newest_deploy(state, stack) if needs_code else None
     if deploy is not None and deploy.finished_at_s is not None and deploy.finished_at_s > last.started_at_s:
         changes.append(deploy.finished_at_s)
-    # Otherwise the newest point would have the data that a restore has replaced.
+    # Otherwise the newest recovery point would still contain the data that a restore has replaced.
     restore = find_newest_restore(state, stack)
     if restore is not None and restore.swapped_at_s is not None and restore.swapped_at_s > last.started_at_s:
         changes.append(restore.swapped_at_s)
@@ -193,14 +199,14 @@ def _has_new_images(state: State, stack: str, last: PointResult) -> bool:
 
 
 def explain_suspension(state: State) -> str:
-    """Return why nothing is written to a repository; "" if backups are made."""
+    """Return why the cluster makes no backups at all, or "" if it does."""
     if state.is_rehearsal:
         return "this cluster is a rehearsal of a restore, so it never writes to the repository"
     return NO_POLICY if state.backup_policy is None else ""
 
 
 def explain_exposure(state: State) -> str:
-    """Return why the cluster's keys must not be uploaded to the repository; "" if they may."""
+    """Return why the cluster's keys must not be uploaded to the backup repository, or "" if they may be."""
     if (policy := state.backup_policy) is None or not policy.exposed_to:
         return ""
     return (
@@ -210,7 +216,10 @@ def explain_exposure(state: State) -> str:
 
 
 def explain_delay(state: State, stack: str) -> str:
-    """Return what a backup must wait for, because the stack's code and data may not match meanwhile; else ""."""
+    """Describe the operation that a backup must wait for, or return "" if there is none.
+
+    During such an operation, the stack's code and data may not match.
+    """
     return describe_wait(find_conflict(state, Step.STACK_BACKUP, stack))
 
 
@@ -219,7 +228,7 @@ def list_points_in_use(state: State) -> set[str]:
 
 
 def explain_unreadable(state: State, volume: Volume) -> str:
-    """Return why one of `list_captured_volumes` cannot be read now; "" if it can."""
+    """Return why a volume that backups must contain cannot be read now, or "" if it can."""
     copy = find_live_copy(state, volume.name, volume.node_id)
     if copy is not None and copy.status == "missing":
         return f"the data of volume {short(volume.name)} is missing on node {volume.node_id}"
@@ -229,9 +238,9 @@ def explain_unreadable(state: State, volume: Volume) -> str:
 
 
 def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iterator[tuple[str, str]]:
-    """Yield the data that recovery points never have, with the reason. Data that a user has excluded is left out.
+    """Yield (name, reason) for the stack's data that backups never contain, except data that a user excluded.
 
-    With `read_only`, also yield the host paths that the stack only reads, which a new server lacks too.
+    With `read_only`, also yield the host paths that the stack only reads, since a new server would lack them too.
     """
     settings = get_stack_backup(state, stack).settings
     advice = f"an admin can add host paths with `hivemind backup set {stack} --include PATH`"
@@ -254,7 +263,7 @@ def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iter
 
 
 def map_unprotected(state: State, stack: str, now_s: float) -> dict[str, str]:
-    """Return the volumes and host paths that have no good backup, neither by the policy nor by their own schedule."""
+    """Map each volume and host path without a good backup, from the policy or its own schedule, to the reason."""
     reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING
     missing = {
         short(volume.name): PENDING

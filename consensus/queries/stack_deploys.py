@@ -1,4 +1,4 @@
-"""Finds the deploys of a stack, and what they refer to."""
+"""Lookups for a stack's deploys, and for the checkpoints, specs and settings that they refer to."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def find_open_deploy(state: State, stack: str) -> StackDeploy | None:
 
 
 def find_checkpoint(state: State, row: StackDeploy) -> StackCheckpoint | None:
-    """Return the rollback target of a deploy; None if it has none, as a stack's first deploy."""
+    """Return a deploy's rollback target, or None if it has none, as for a stack's first deploy."""
     known = state.last_deploys.get(row.stack)
     return known if known is not None and known.id == row.checkpoint else None
 
@@ -54,7 +54,7 @@ def list_retained_objects(state: State, stack: str) -> Iterator[ReplacedObjects]
 
 
 def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:
-    """Yield the specs to which a stack can be rolled back. They have names instead of keys."""
+    """Yield the specs to which a stack can be rolled back. They refer to objects by name rather than by row key."""
     for objects in list_retained_objects(state, stack):
         yield from filter(None, objects.apps.values())
         yield from filter(None, objects.jobs.values())
@@ -67,7 +67,7 @@ def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]
 
 
 def find_row(state: State, table: str, stack: str, name: str) -> Any:
-    """Return the row of `table` with a bare name in the stack's namespace, or None."""
+    """Return the row of `table` called `name` in the stack's namespace, or None."""
     key = find_key(map_namespaces(state, table), stack, name)
     return None if key is None else getattr(state, table)[key]
 
@@ -88,7 +88,7 @@ def is_down(state: State, app: App) -> bool:
 
 
 def is_broken(state: State, app: App) -> bool:
-    """Return whether an app is down, and not only starting the current deploy again, as after a restart or a move."""
+    """Return whether an app is down for a reason other than restarting its current deploy, as after a move."""
     if not is_down(state, app):
         return False
     current = find_current_deploy(state, app.spec.namespace)
@@ -99,5 +99,5 @@ def is_broken(state: State, app: App) -> bool:
 
 
 def is_migration(state: State, app: App) -> bool:
-    """Return whether other apps wait for this one to exit."""
+    """Return whether the app is a data migration: a one-shot whose completion other apps wait for."""
     return app.spec.restart.policy != "always" and must_complete(state, app)

@@ -1,6 +1,6 @@
-"""What has changed in a stack since its commit was deployed. Pure.
+"""Drift detection: finds the changes made to a stack since its git commit was deployed.
 
-Fields that the cluster changes by itself do not count, and neither do secrets and the contents of volumes, which are
+Fields that the cluster changes automatically do not count. Neither do secrets and the contents of volumes, which are
 not in the repository.
 """
 
@@ -24,16 +24,16 @@ from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
 _PINS = ("image_digest", "image_architectures")
-"""They follow the tag, whose new images are no drift."""
+"""These fields follow the image tag, and a new image for the same tag is not drift."""
 _OF_THE_CLUSTER = ("name", "namespace", "anonymous_volumes", "data_directories")
 
 
 class Drift(Struct, frozen=True, kw_only=True):
-    """An object that is not as the commit's deploy has left it.
+    """An object that differs from what the commit's deploy left.
 
     Attributes:
         kind: app, job, network-policy or config-file.
-        fields: those that were changed.
+        fields: the names of the changed fields.
     """
 
     kind: str
@@ -50,7 +50,7 @@ def list_members(state: State, stack: str) -> Iterator[tuple[str, AppSpec | JobS
 
 
 def take_fingerprints(state: State, stack: str) -> Fingerprints:
-    """Return the fingerprints of the stack's members, and of the config files that they mount."""
+    """Return per-field hashes of the stack's objects, and of the config files that they mount."""
     found: Fingerprints = {}
     for kind, spec in list_members(state, stack):
         if HOOK_LABEL in spec.labels:
@@ -68,7 +68,7 @@ def take_fingerprint(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> d
 
 
 def _list_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:
-    """Return the fields that users decide. Those with their default are left out, so new fields are no drift."""
+    """Return the fields that users control. Default values are omitted, so that newly added fields are not drift."""
     fields = _drop_pins(msgspec.to_builtins(spec))
     for name in _OF_THE_CLUSTER:
         fields.pop(name, None)
@@ -92,7 +92,10 @@ def _hash(value: object) -> str:
 
 
 def list_drift(state: State, stack: str, deployed: Fingerprints) -> list[Drift]:
-    """Return how the stack differs from a deploy. No deploy reverts an added database's image, so that is no drift."""
+    """Return how the stack differs from a deploy's fingerprints.
+
+    The image of a database added through settings is ignored, because no deploy reverts it.
+    """
     present = take_fingerprints(state, stack)
     for kind, spec in list_members(state, stack):
         key = f"{kind}/{short(spec.name)}"
@@ -102,7 +105,7 @@ def list_drift(state: State, stack: str, deployed: Fingerprints) -> list[Drift]:
 
 
 def find_drift(deployed: Fingerprints, present: Fingerprints) -> list[Drift]:
-    """Compare the fingerprints of a deploy with the present ones."""
+    """Compare a deploy's fingerprints with the current ones, and return the differences."""
     found = []
     for key in sorted(deployed.keys() | present.keys()):
         kind, _, name = key.partition("/")
@@ -111,6 +114,7 @@ def find_drift(deployed: Fingerprints, present: Fingerprints) -> list[Drift]:
             if fields := sorted(field for field in before.keys() | now.keys() if before.get(field) != now.get(field)):
                 found.append(Drift(kind=kind, name=name, change="changed", fields=fields))
         elif kind != "config-file":
-            # A config file counts while it is mounted, so its coming and going is the change of an app.
+            # A config file is tracked only while it is mounted, so adding or removing one shows up as a change to an
+            # app.
             found.append(Drift(kind=kind, name=name, change="added" if before is None else "deleted"))
     return found

@@ -1,6 +1,6 @@
-"""The history of a stack: its deploys, the builds that submitted none, and its restores, in one order. Pure.
+"""A stack's history: its deploys, restores, and builds that led to no deploy, merged into one ordered list.
 
-A deploy keeps its own number. Every other entry is numbered after the deploy that it follows: 7.1, 7.2.
+A deploy keeps its own number. Every other entry is numbered after the preceding deploy: 7.1, 7.2.
 """
 
 from __future__ import annotations
@@ -23,7 +23,11 @@ _MAX_NAMED = 5
 
 
 class Entry(Struct, frozen=True):
-    """`position` is None for a build in progress, which may yet become a deploy. `run`: the one that made a deploy."""
+    """One entry in a stack's history: a deploy, a restore or a build.
+
+    `position` is None for a build in progress, which may still become a deploy. `run` is the associated pipeline run,
+    if there is one.
+    """
 
     position: HistoryPosition | None
     row: StackDeploy | Restore | PipelineRun
@@ -49,7 +53,7 @@ def list_entries(state: State, stack: str) -> list[Entry]:
     for row in sorted(others, key=lambda row: row.created_at_s):
         position = row.position
         if position is None:
-            # It is from before 0.7.0, or the run of a deploy that is no longer retained.
+            # The row is from before 0.7.0, or is the run of a deploy that is no longer retained.
             after = max((each.number for each in deploys if each.created_at_s <= row.created_at_s), default=0)
             if isinstance(row, PipelineRun) and deploys and _find_next(deploys, after) != after + 1:
                 continue
@@ -71,18 +75,21 @@ def _map_runs(state: State, stack: str) -> dict[str, PipelineRun]:
 
 
 def is_failed_build(run: PipelineRun) -> bool:
-    """Return whether a run without a deploy is an entry. One that a newer push replaced before it began is not."""
+    """Return whether a run that submitted no deploy belongs in the history as a failed or cancelled build.
+
+    A run that a newer push replaced before it started does not.
+    """
     return run.status is PipelineRunStatus.FAILED or (run.status is PipelineRunStatus.CANCELED and bool(run.node_id))
 
 
 def choose_position(state: State, stack: str) -> HistoryPosition:
-    """Return the position of the next entry that is no deploy."""
+    """Return the history position for the next entry that is not a deploy."""
     deploy, later = max((entry.position for entry in list_entries(state, stack) if entry.position), default=(0, 0))
     return deploy, later + 1
 
 
 def list_reverted_deploys(state: State, stack: str, at_s: float) -> list[StackDeploy]:
-    """Return the deploys whose changes are lost if the stack returns to its state at this time."""
+    """Return the deploys whose changes would be lost if the stack were restored to the time `at_s`."""
     current = find_current_deploy(state, stack)
     return [
         row
@@ -93,7 +100,7 @@ def list_reverted_deploys(state: State, stack: str, at_s: float) -> list[StackDe
 
 
 def describe_reverted_deploys(state: State, stack: str, at_s: float) -> str:
-    """Return a text such as ``deploys 4, 5 (commit 0a1b2c3d4e)``; "" if there are none."""
+    """Describe the deploys that a restore would revert, as in ``deploys 4, 5 (commit 0a1b2c3d4e)``, or return ""."""
     rows = list_reverted_deploys(state, stack, at_s)
     names = [
         f"{row.number} (commit {row.source.commit[:10]})" if row.source.commit else f"{row.number}" for row in rows

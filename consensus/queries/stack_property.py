@@ -1,4 +1,4 @@
-"""Finds the objects that a stack's deploys, or the cloning that made it, have created. Pure."""
+"""Finds the objects that a stack owns, which are deleted with it: those created by its deploys or by cloning."""
 
 from __future__ import annotations
 
@@ -14,17 +14,20 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys, list_labelled
 
 EXTERNAL_LABEL = "hivemind.external-volumes"
-"""Label of the secret with a stack's files: what the stack has created and now declares external; see `name_entry`."""
+"""A label on the secret that holds a stack's files.
+
+It lists the objects that the stack created but now declares as external; see `name_entry`.
+"""
 _KINDS = {"secrets": "secret", "config_files": "config-file"}
 
 
 def name_entry(table: str, key: str) -> str:
-    """Return the word for a row in `EXTERNAL_LABEL`."""
+    """Return the string that represents a row in the value of `EXTERNAL_LABEL`."""
     return short(key) if table == "volumes" else f"{table}/{short(key)}"
 
 
 def list_property(state: State, table: str, stack: str) -> list[str]:
-    """Return the keys of the rows that go with the stack. A clone also has its copies of external objects."""
+    """Return the keys of the rows that are deleted with the stack. A clone also owns its copies of external objects."""
     files = find_row(state, "secrets", stack, STACK_LABEL)
     external = set(() if files is None else files.labels.get(EXTERNAL_LABEL, "").split())
     created = (key for key in list_created(state, table, stack) if name_entry(table, key) not in external)
@@ -35,7 +38,7 @@ def list_created(state: State, table: str, stack: str) -> list[str]:
     """Return the keys of the rows that the stack's deploys have created."""
     if table not in _KINDS:
         return [row.name for row in list_labelled(state, table, stack, STACK_LABEL, stack)]
-    # Before 0.7.0, deploys labelled no secrets and config files.
+    # Before 0.7.0, deploys did not label secrets and config files.
     recorded = {
         (change.name, row.created_at_s)
         for row in list_deploys(state, stack)
@@ -51,12 +54,12 @@ def list_created(state: State, table: str, stack: str) -> list[str]:
 
 
 def list_copied(state: State, table: str, namespace: str) -> list[str]:
-    """Return the keys of the rows that cloning has created; none if the namespace is no clone."""
+    """Return the keys of the rows that cloning created. Empty if the namespace is not a clone."""
     if (clone := state.clones.get(namespace)) is None:
         return []
     rows = getattr(state, table)
     if clone.copied:
         return [key for key in clone.copied.get(table, ()) if key in rows]
-    # Before 0.7.0, only the time of their creation tells.
+    # Before 0.7.0, they can be identified only by their creation time.
     times = {row.swapped_at_s for row in list_restores(state, namespace) if row.kind == "clone" and row.is_swapped}
     return [key for key in list_keys(state, table, namespace) if getattr(rows[key], "created_at_s", None) in times]

@@ -1,4 +1,4 @@
-"""Finds a stack's stored source, and the rendered specs that its services have."""
+"""Looks up a stack's stored source and the service specs rendered from it, and any unapplied settings."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from consensus.store.state import State
 
 
 def find_rendering(state: State, stack: str) -> Rendering | None:
-    """Return the stack's rendering as it will be after the running rollouts.
+    """Return the stack's source and rendered specs, as they will be once the running rollouts complete.
 
-    None if it is not stored, because a version before 0.8.0 or a mixed cluster has deployed the stack last.
+    Returns None if they are not stored, because the stack was last deployed by a version before 0.8.0 or by a
+    mixed-version cluster.
     """
     row = state.stack_states.get(stack)
     if row is None or row.rendering is None:
@@ -22,7 +23,10 @@ def find_rendering(state: State, stack: str) -> Rendering | None:
 
 
 def list_unapplied(state: State, stack: str) -> tuple[Unapplied, ...]:
-    """Return what the stack's services lack. A `setting` without a name stands for any that no deploy has rendered."""
+    """Return the requested changes that are not in effect in the stack's services.
+
+    A `setting` entry without a name represents all settings that no deploy has rendered yet.
+    """
     row = state.stack_states.get(stack)
     if row is None or row.rendering is None:
         return ()

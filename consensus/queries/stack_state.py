@@ -13,37 +13,37 @@ from consensus.store.state import State
 
 
 def find_current_deploy(state: State, stack: str) -> CurrentDeploy | None:
-    """Return the version that the stack should run; None if no deploy has succeeded, or below feature level 7."""
+    """Return the version that the stack should run, or None if no deploy has succeeded or below feature level 7."""
     row = state.stack_states.get(stack)
     return None if row is None else row.current
 
 
 def has_completed(state: State, app: App) -> bool:
-    """Return whether all replicas have exited with 0, and are of the app's present revision."""
+    """Return whether all replicas are of the app's current revision and have exited with code 0."""
     replicas = [task for task in state.list_app_tasks(app.name) if task.wanted]
     return bool(replicas) and all(task.has_completed and task.revision == app.revision for task in replicas)
 
 
 def has_succeeded(state: State, app: App) -> bool:
-    """Return whether the app's present revision is a one-shot that has completed, now or in an earlier run."""
+    """Return whether the app's current revision is a one-shot that has completed, now or in an earlier run."""
     row = state.stack_states.get(app.spec.namespace)
     return (row is not None and row.completed.get(short(app.name)) == app.revision) or has_completed(state, app)
 
 
 def has_started(state: State, app: App, revision: int) -> bool:
-    """Return whether this revision was past its own migrations when a newer deploy began."""
+    """Return whether this revision's own migrations had already finished when a newer deploy began."""
     row = state.stack_states.get(app.spec.namespace)
     return row is not None and row.started.get(short(app.name)) == revision
 
 
 def is_removed_by_deploy(state: State, stack: str, key: str) -> bool:
-    """Return whether the stack had this service before its open deploy, and no longer has it, as after a rename."""
+    """Return whether the running deploy has removed this service from the stack, for example by renaming it."""
     row = state.stack_states.get(stack)
     return key not in state.apps and row is not None and row.baseline is not None and short(key) in row.baseline.apps
 
 
 def returns_to_stop(state: State, app: App) -> bool:
-    """Return whether a user had stopped the app before the deploy that is being rolled back."""
+    """Return whether a rollback in progress returns the app to the stopped state that it had before the deploy."""
     row = state.stack_states.get(app.spec.namespace)
     if row is None or row.baseline is None or short(app.name) not in row.baseline.stopped:
         return False
@@ -52,7 +52,7 @@ def returns_to_stop(state: State, app: App) -> bool:
 
 
 def list_tracked_runs(state: State, app: App) -> Iterator[Migration]:
-    """Yield the records of the deploys for which the app runs, or is going to run, as a migration."""
+    """Yield the migration record of each deploy in which the app runs, or will run, as a migration."""
     name = short(app.name)
     for key in state.get_members(lookups.DEPLOYS_BY_MIGRATION, (app.spec.namespace, name)):
         yield state.stack_deploys[key].migrations[name]

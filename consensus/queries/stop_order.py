@@ -1,6 +1,7 @@
-"""The order in which apps that are stopped or deleted together end: each after the apps that depend on it. Pure.
+"""Stops apps in reverse dependency order when they are stopped or deleted together.
 
-Only apps of the same namespace count, so that no user can delay the stop of another user's app.
+Each app stops only after the apps that depend on it. Only apps in the same namespace count, so that no user can delay
+the stop of another user's app.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 SLACK_S = 10.0
-"""What the stop of one app may take beyond its own timeouts, for the engine and the reports of its node."""
+"""Extra time allowed for stopping one app beyond its own timeouts, to cover the engine and the node's reports."""
 
 
 class Dependents(Struct, frozen=True):
-    """The replicas that have to end before those of an app.
+    """The replicas of dependent apps that must stop before an app's own replicas.
 
     Attributes:
-        bound_s: the longest time that they need, one after the other, from the order to stop them.
+        bound_s: the maximum time that they need to stop in sequence, counted from the stop request.
     """
 
     task_ids: frozenset[str]
@@ -35,7 +36,7 @@ def has_dependents(state: State, spec: AppSpec) -> bool:
 
 
 def find_ending_dependents(state: State, spec: AppSpec) -> Dependents:
-    """Return the running replicas of the stopped and deleted apps that depend on the app, also through one another."""
+    """Return the still running replicas of stopped and deleted apps that depend on the app, even transitively."""
     dependents: dict[str, set[str]] = {}
     longest_s: dict[str, float] = {}
     unread = {spec.name}
@@ -47,7 +48,7 @@ def find_ending_dependents(state: State, spec: AppSpec) -> Dependents:
         unread |= ending.keys() - dependents.keys()
     found: set[str] = set()
     wave, bound_s = {spec.name}, 0.0
-    # The range ends a cycle, which the revisions of deleted apps can form.
+    # The bounded loop terminates even on a dependency cycle, which the revisions of deleted apps can form.
     for _ in range(len(longest_s)):
         wave = {name for needed in wave for name in dependents[needed]} - {spec.name}
         found |= wave
@@ -57,7 +58,7 @@ def find_ending_dependents(state: State, spec: AppSpec) -> Dependents:
 
 
 def _map_ending_dependents(state: State, needed: str, namespace: str) -> dict[str, float]:
-    """Return the stopped and deleted apps of `namespace` that depend on `needed`, each with its longest stop."""
+    """Map each stopped or deleted app in `namespace` that depends on `needed` to its maximum stop time."""
     stopped = (name for name in state.find(lookups.APPS_BY_DEPENDENCY, needed) if is_stopped(state, state.apps[name]))
     # A deleted app has no row, but its specs stay as long as its replicas.
     keys = (key for key in state.find(lookups.SPECS_BY_DEPENDENCY, needed) if key[0] not in state.apps)
@@ -79,5 +80,8 @@ def may_run(state: State, task: Task) -> bool:
 
 
 def compute_longest_stop_s(spec: AppSpec) -> float:
-    """Open requests of the proxy, the main container and each sidecar get the grace period, one after the other."""
+    """Return the maximum time that stopping a replica can take.
+
+    The proxy's open requests, the main container and each sidecar each get the grace period, in sequence.
+    """
     return spec.drain_timeout_s + spec.stop_grace_period_s * (bool(spec.routes) + 1 + len(spec.sidecars)) + SLACK_S

@@ -1,4 +1,4 @@
-"""Tasks whose data is on a node that cannot run them, and the ways out in words for users. Pure."""
+"""Explains stranded tasks, whose volume data is on a node that cannot run them, and suggests remedies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from consensus.store.state import State
 
 
 def list_stranded_volumes(state: State, task: Task) -> list[Volume]:
-    """Return the task's volumes on the first node that takes no such task now; empty if all are within its reach."""
+    """Return the task's volumes on the first node that cannot accept the task now. Empty if it is not stranded."""
     names = sorted({mount.name for mount in state.resolve_spec(task).all_volumes})
     volumes = (volume for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
     stranded = [volume for volume in volumes if volume.node_id is not None and not _takes(state, volume.node_id, task)]
@@ -29,7 +29,7 @@ def list_stranded_volumes(state: State, task: Task) -> list[Volume]:
 
 
 def describe_stranded(state: State, task: Task) -> str:
-    """Say where the task's data is, why the task cannot run there, and which commands help; "" if it can."""
+    """Explain where the task's data is, why it cannot run there, and which commands help. Return "" if it can run."""
     volumes = list_stranded_volumes(state, task)
     if not volumes:
         return ""
@@ -58,7 +58,7 @@ def describe_stranded(state: State, task: Task) -> str:
 
 
 def describe_takeover(state: State, volume: Volume) -> str:
-    """Say in a sentence how a copy replaces a volume's node that is away; "" if the volume has no copy."""
+    """Describe how a mirror can take over from the volume's lost node, or return "" if the volume has no mirror."""
     if _is_taking_over(state, volume):
         return "A replica on another node is about to take over."
     way = _suggest_copy(state, volume)
@@ -66,7 +66,7 @@ def describe_takeover(state: State, volume: Volume) -> str:
 
 
 def _is_taking_over(state: State, volume: Volume) -> bool:
-    """Return whether the leader promotes a copy without a further order, as far as the state tells."""
+    """Return whether the leader is expected to promote a mirror without further user action."""
     group = find_group(state, volume.name)
     if group is None or not list_standby_nodes(state, volume):
         return False
@@ -83,7 +83,7 @@ def _suggest_copy(state: State, volume: Volume) -> str:
 
 
 def suggest_kept_copy(state: State, volume: Volume) -> str:
-    """Return the way to go on with the newest kept copy that is within reach; "" if there is none."""
+    """Return advice on continuing from the newest reachable kept (retained) copy, or "" if there is none."""
     whole = (copy for copy in list_kept_copies(state, volume) if not copy.is_partial)
     kept = (copy for copy in whole if copy.found and not is_away(state, copy.node_id))
     if (copy := next(kept, None)) is None:
@@ -100,7 +100,10 @@ def suggest_kept_copy(state: State, volume: Volume) -> str:
 
 
 def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> list[str]:
-    """Return the ways on without the volumes' node. One promotion serves all volumes, since they are one group."""
+    """Return the options for continuing without the volumes' node.
+
+    The volumes form one group, so a single promotion covers all of them.
+    """
     copied = (way for volume in volumes if (way := _suggest_copy(state, volume)))
     return [next(copied, ""), _suggest_restore(state, [task.app], volumes)]
 
@@ -113,20 +116,24 @@ def _takes(state: State, node_id: str, task: Task) -> bool:
 def _suggest_move(state: State, task: Task, volumes: Sequence[Volume]) -> str:
     commands = [f"`hivemind volume move {short(volume.name)} NODE -n {volume.namespace}`" for volume in volumes]
     if all(is_in_pool(state, volume.name) for volume in volumes):
-        # They move together, and while their apps run.
+        # Pooled volumes move together, and while their apps keep running.
         return f"move the data to another node with {commands[0]}"
     return _suggest_steps(state, [task.app], volumes, "move the data to another node", commands)
 
 
 def suggest_recovery(state: State, volume: Volume) -> str:
-    """Return the way to go on from a backup without the volume's node; "" if no schedule has one within reach."""
+    """Return advice on restoring a backup without the volume's node, or "" if no backup is reachable."""
     if _is_taking_over(state, volume) or _find_reachable(state, volume) is None:
         return ""
     return _suggest_restore(state, sorted({task.app for task in state.list_volume_users(volume.name)}), [volume])
 
 
 def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume]) -> str:
-    """Files are restored while the apps are stopped. Dumps need them running, and WAL archives restart them."""
+    """Return the steps to restore the volumes from backups on another node.
+
+    Files are restored while the apps are stopped. Dumps need the apps running, and a restore from a WAL archive
+    restarts them.
+    """
     files: list[str] = []
     others: list[str] = []
     notes: list[str] = []
@@ -137,7 +144,7 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
             shared = f", if other nodes mount {recovery.directory} too" if recovery.directory else ""
             notes.append(f" ({recovery.source} lacks {recovery.loss}{shared})")
         if recovery is not None and recovery.kind == "point":
-            # It replaces all volumes, so other steps would be undone by it.
+            # A recovery point replaces all volumes, so it would undo any other steps.
             return f"restore a backup on another node with {others[-1]}"
     goal = "restore a backup on another node"
     if not files:
@@ -147,7 +154,11 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
 
 
 def _find_reachable(state: State, volume: Volume) -> Recovery | None:
-    """Backups in a directory are usually on the volume's own node. They are restored as a file, which WAL cannot be."""
+    """Return the best recovery option that works without the volume's node, or None.
+
+    Backups in a directory are usually on that node. File backups and dumps there are left out, because the user can
+    restore them from a file instead, which is not possible for WAL.
+    """
     recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
     return None if recovery is None or (recovery.directory and recovery.kind in ("files", "dump")) else recovery
 
@@ -155,7 +166,7 @@ def _find_reachable(state: State, volume: Volume) -> Recovery | None:
 def _suggest_steps(
     state: State, apps: Sequence[str], volumes: Sequence[Volume], goal: str, commands: Sequence[str]
 ) -> str:
-    """Return `commands` between the stop and the start of the apps; "" if the cluster cannot copy the data."""
+    """Return advice to stop the apps, run `commands` and start the apps, or "" if the data cannot be copied."""
     if any(volume.type != "local" for volume in volumes):
         return ""
     names = [in_command(app, state.apps[app].spec.namespace) for app in apps if app in state.apps]

@@ -1,4 +1,7 @@
-"""Questions about the copies that are kept to undo a user's order (`consensus.model.copy_record.Undo`). Pure."""
+"""Retention of the volume copies that are kept so that a user can undo a restore or a deploy.
+
+See `consensus.model.copy_record.Undo`.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ from consensus.queries.restores import find_newest_restore
 from consensus.store.state import State
 
 MOST_COPIES = 5
-"""So many copies a volume keeps from before restores, and as many from before deploys of its folder."""
+"""How many copies a volume keeps from before restores. The same number is kept from before deploys of its folder."""
 
 
 def can_undo(state: State) -> bool:
@@ -44,7 +47,7 @@ def get_undo_s(state: State) -> float:
 
 
 def find_undo(state: State, volume: Volume) -> KeptCopy | None:
-    """Return the copy that `volume undo` goes back to."""
+    """Return the copy that `volume undo` would restore, or None."""
     ranked = {copy.undo.index: copy for copy in list_kept_copies(state, volume) if copy.undo and copy.undo.index}
     return ranked[max(ranked)] if ranked else None
 
@@ -56,17 +59,20 @@ def find_load(state: State, volume: Volume) -> DumpLoad | None:
 
 
 def compute_end_s(state: State, copy: KeptCopy) -> float:
-    """Return when the copy expires at the latest, in Unix seconds; infinity if it does not."""
+    """Return the latest Unix time at which the copy expires, or infinity if it never does."""
     return copy.kept_at_s + get_undo_s(state) if copy.expires and not _is_last_of_line(state, copy) else math.inf
 
 
 def _is_last_of_line(state: State, copy: KeptCopy) -> bool:
-    """Return whether the data that took over from the copy in a failover has since been deleted, reset or replaced."""
+    """Return whether the data that replaced this copy in a failover has since been deleted, reset or replaced."""
     return copy.base is not None and all(live.line != copy.base.line for live in list_live_copies(state, copy.volume))
 
 
 def may_expire(state: State, copy: KeptCopy) -> bool:
-    """Return whether the copy may go: not while it could be all that is left of the volume, or a rollback needs it."""
+    """Return whether the copy may be deleted.
+
+    It is kept while it could be the only remaining data of the volume, or while a rollback needs it.
+    """
     volume = state.volumes.get(copy.volume)
     restore = find_newest_restore(state, copy.namespace)
     if restore is not None and (restore.lacks_data or not restore.status.is_final):
@@ -84,10 +90,10 @@ def may_expire(state: State, copy: KeptCopy) -> bool:
 
 
 def list_surplus(state: State) -> list[KeptCopy]:
-    """Return the copies that go before their time.
+    """Return the copies to delete before they expire.
 
-    Beyond MOST_COPIES the oldest stays, since it has the data from before a series of attempts. On a full disk each
-    volume keeps only its newest, so that they stop no app.
+    When a volume has more than MOST_COPIES, the oldest is still kept, because it holds the data from before a series of
+    attempts. On a full disk, each volume keeps only its newest copy, so that the copies do not stop any app.
     """
     full = {node_id for _, node_id in list_full_volumes(state)}
     full.update(node.id for node in state.nodes.values() if node.condition(ConditionKind.DISK_FULL))
@@ -104,7 +110,7 @@ def list_surplus(state: State) -> list[KeptCopy]:
 
 
 def describe_keeping(state: State, volume: Volume) -> str:
-    """Say for how long replaced data of the volume is kept, and how it comes back."""
+    """Describe how long the volume's replaced data is kept, and how to get it back."""
     if not can_undo(state):
         return f"until you delete it, as a copy that `hivemind volume kept ls -n {volume.namespace}` lists"
     command = f"hivemind volume undo {in_command(volume.name, volume.namespace)}"
@@ -112,7 +118,7 @@ def describe_keeping(state: State, volume: Volume) -> str:
 
 
 def describe_partial(copy: KeptCopy) -> str:
-    """Say why a partial copy cannot become the data of a volume, and what to do instead."""
+    """Explain why a partial copy cannot become a volume's data, and what to do instead."""
     return (
         f"kept copy {copy.id} has only the files that {copy.undo and copy.undo.cause} replaced: put them back with"
         f" `hivemind volume undo {in_command(copy.volume, copy.namespace)} --kept-copy {copy.id}`, or download them"

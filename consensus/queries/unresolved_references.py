@@ -1,6 +1,7 @@
-"""Finds the secret references that a container would get as literal text, and explains how to resolve them.
+"""Finds secret references that would reach a container unexpanded, and explains how to fix them.
 
-Such a text is public, and an application would use it as its password or key.
+An unexpanded reference such as ``$(HIVEMIND_SECRET_PASSWORD)`` is publicly known text, and the application would use it
+as its password or key.
 """
 
 from __future__ import annotations
@@ -21,17 +22,17 @@ from consensus.store.state import State
 
 _MOST_NAMED = 10
 OpenSecret = Callable[[State, str, int], bytes]
-"""`(state, key, version)` → the value. Raises SecretUnavailable."""
+"""A function that takes (state, key, version) and returns the secret's value. Raises SecretUnavailable."""
 MountedVersion = tuple[str, str, int]
 """The table, key and version of a secret or config file."""
 
 
 class Unresolved(Struct, frozen=True):
-    """A reference that nothing expands.
+    """A secret reference that would not be expanded.
 
     Attributes:
-        variable: its name without the prefix.
-        is_expandable: whether a value for the variable would resolve it in this place.
+        variable: the variable's name without the prefix.
+        is_expandable: whether defining the variable would resolve the reference in this place.
     """
 
     place: str
@@ -42,9 +43,9 @@ class Unresolved(Struct, frozen=True):
 def find_in_fields(
     value: object, place: str = "", defined: Container[str | None] | None = None
 ) -> Iterator[Unresolved]:
-    """Yield the unresolved references in all texts of `value`, such as a spec.
+    """Yield the unresolved references in all strings within `value`, such as a spec.
 
-    `defined` are the variables that nodes expand at `place`; None if they expand none there.
+    `defined` holds the variables that nodes expand at `place`, or is None if nodes expand nothing there.
     """
     match value:
         case str():
@@ -68,13 +69,16 @@ def find_in_fields(
 
 
 def find_in_content(content: bytes, place: str, *, is_expandable: bool = False) -> Iterator[Unresolved]:
-    """Yield the references in a secret or config file. Nodes expand none; a deploy of files does so beforehand."""
+    """Yield the references in the content of a secret or config file.
+
+    Nodes never expand these. A deploy of files expands them before it stores the content.
+    """
     if PREFIX.encode() in content:
         yield from find_in_fields(content.decode(errors="replace"), place, () if is_expandable else None)
 
 
 def list_mounted_versions(state: State, spec: WorkloadSpec) -> Iterator[MountedVersion]:
-    """Yield the existing secrets and config files that the containers get. `spec` may have names or keys."""
+    """Yield the existing secret and config versions that the containers get. `spec` may use names or row keys."""
     for table in FIELDS:
         for mount in list_data_mounts(spec, table):
             if (key := find_key(map_namespaces(state, table), spec.namespace, short(mount.name))) is not None:
@@ -96,7 +100,7 @@ def find_in_version(
 
 
 def describe(found: Iterable[Unresolved]) -> str:
-    """Return each reference with the first place that has it."""
+    """Format the references for a message, each with the first place where it occurs."""
     places: dict[str, str] = {}
     for each in found:
         places.setdefault(each.variable, each.place)
@@ -105,7 +109,7 @@ def describe(found: Iterable[Unresolved]) -> str:
 
 
 def advise_for_spec(namespace: str, found: Collection[Unresolved]) -> str:
-    """Return the fix for an app or job that is not deployed from a stack's files, manifests or a chart."""
+    """Return the fix for a standalone app or job, which is not deployed from a stack's files, manifests or a chart."""
     flags = _join(f"`--secret {PREFIX}{each.variable}=NAME`" for each in found if each.is_expandable)
     advice = (
         f"Replace each reference with a value, or store the value with `hivemind secret create NAME -n {namespace}`"
@@ -116,7 +120,7 @@ def advise_for_spec(namespace: str, found: Collection[Unresolved]) -> str:
 
 def advise_for_files(state: State, namespace: str, found: Collection[Unresolved]) -> str:
     """Return the fix for a stack, manifests or a Helm release."""
-    # All of them, because a secret that lacks one must be written again as a whole.
+    # List all the variables, because the secret can only be rewritten as a whole.
     lines = ", ".join(dict.fromkeys(f"{each.variable}=VALUE" for each in found if each.is_expandable))
     write = f"Write {lines} to a file, one per line and with values of at least {SHORTEST} characters"
     if (preview := state.previews.get(namespace)) is not None:
@@ -137,12 +141,12 @@ def advise_for_files(state: State, namespace: str, found: Collection[Unresolved]
 
 
 def advise_removal(found: Iterable[Unresolved]) -> str:
-    """Return the fix for places where no variable helps."""
+    """Return the fix for places where references are never expanded."""
     return f"References are not expanded in {_join(each.place for each in found)}: write the value itself there"
 
 
 def _complete(advice: str, found: Collection[Unresolved]) -> str:
-    """Return `advice` if it helps, and the fix for the places where it does not."""
+    """Combine `advice` for the expandable references with the fix for the others."""
     if not (others := [each for each in found if not each.is_expandable]):
         return advice
     return advise_removal(others) + (f". {advice}" if len(others) < len(found) else "")

@@ -1,4 +1,4 @@
-"""Finds the saved domains of a stack that none of its services serves, and the commands that fix that. Pure."""
+"""Finds domains saved in a stack's settings that none of its services serves, and suggests fixes."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _HTTP_PORT = 80
 
 
 def list_unserved_domains(state: State, stack: str) -> list[Unapplied]:
-    """Return the saved domains that the render could not place, or that a manual change has removed."""
-    # A preview has the routes of production's settings, which its own commands cannot change.
+    """Return the saved domains that could not be assigned to a service, or that a manual change removed."""
+    # A preview inherits its routes from the original stack's settings, which commands on the preview cannot change.
     if (rendering := find_rendering(state, stack)) is None or stack in state.previews:
         return []
     found = {each for each in rendering.unapplied if each.kind == "domain"}
-    # An open deploy has yet to bring some of its routes.
+    # A deploy in progress may not have added all its routes yet.
     for name, spec in () if find_open_deploy(state, stack) else rendering.apps.items():
         in_files = {route.key for route in base.routes} if (base := rendering.source.apps.get(name)) else set()
         saved = (route for route in spec.routes if route.key not in in_files)
@@ -60,7 +60,7 @@ def name_deploy_command(state: State, stack: str) -> str:
 
 
 def _choose_successor(state: State, stack: str, rendering: Rendering) -> App | None:
-    """Return the app in the stack's files that most likely replaces a renamed one; None if none could."""
+    """Return the app in the stack's files that most likely replaces a renamed app, or None."""
     apps = [app for name in sorted(rendering.source.apps) if (app := find_row(state, "apps", stack, name))]
     awaited = {each.app for app in apps for each in app.spec.depends_on}
     stores = {app.name for app in apps if app.spec.database or (app.name in awaited and app.spec.all_volumes)}
@@ -69,7 +69,7 @@ def _choose_successor(state: State, stack: str, rendering: Rendering) -> App | N
 
 
 def _choose_port(state: State, target: AppSpec, domain: Unapplied) -> str:
-    """Return the suffix ``=PORT`` for a route to `target`; "" if that has exactly one port."""
+    """Return the ``=PORT`` suffix for a route to `target`, or "" if `target` has exactly one port."""
     ports = sorted({port.container_port for port in target.ports if port.protocol == "tcp"})
     if len(ports) == 1:
         return ""

@@ -1,4 +1,7 @@
-"""Questions about the snapshots before updates (`consensus.model.update_snapshot`). Pure."""
+"""Queries about the volume snapshots taken automatically before app updates.
+
+See `consensus.model.update_snapshot`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from consensus.store.state import State
 
 
 def get_snapshot_limit(state: State) -> int:
-    """Return how many snapshots a volume keeps for each app; 0 if none are taken."""
+    """Return how many automatic snapshots a volume keeps for each app; 0 if none are taken."""
     return section_of(state.settings, VolumeSettings).update_snapshots
 
 
@@ -28,14 +31,14 @@ def find_due_snapshot(state: State, volume: str, task: Task) -> UpdateSnapshot |
 
 
 def list_hook_snapshots(state: State) -> list[tuple[str, UpdateSnapshot]]:
-    """Return the snapshots that are due before `pre` hooks, each with its volume's name."""
+    """Return (volume name, snapshot) for each snapshot that is due before a `pre` hook."""
     return [(name, each) for name, row in state.update_snapshots.items() for each in row.snapshots if each.hook]
 
 
 def list_awaited_snapshots(state: State, task: Task) -> list[tuple[str, UpdateSnapshot]]:
-    """Return the snapshots without which the task of a `pre` hook must not start, each with its volume's name.
+    """Return (volume name, snapshot) for each snapshot that must be taken before this `pre` hook task starts.
 
-    No hook can change the data on a node that is away, so none waits for such a node.
+    A hook cannot change data on a lost or removed node, so it does not wait for such a node.
     """
     deployment = state.deployments.get(task.app) if task.run else None
     if deployment is None or deployment.run_of_hook("pre") != task.run:
@@ -45,7 +48,7 @@ def list_awaited_snapshots(state: State, task: Task) -> list[tuple[str, UpdateSn
 
 
 def is_in_use(state: State, name: str) -> bool:
-    """Return whether a container, an app, a job or a backup schedule has the volume, also a stopped one."""
+    """Return whether a container, app, job or backup schedule uses the volume, even if it is stopped."""
     specs: list[WorkloadSpec] = [state.apps[key].spec for key in state.find_mounting("apps", [name])]
     specs += (state.jobs[key].spec for key in state.find_mounting("jobs", [name]))
     return (

@@ -1,6 +1,7 @@
-"""Divides the monthly download budget of scheduled restore tests among the stacks. Pure.
+"""Divides the monthly download budget for scheduled restore tests among the stacks.
 
-All stacks get the same limit for each test, and what the small ones leave raises it. So nothing has to be counted.
+All stacks get the same limit per test, and budget that small stacks do not need raises that limit. Actual downloads
+therefore never have to be counted.
 """
 
 from __future__ import annotations
@@ -20,12 +21,12 @@ _MAX_COUNTED = 32
 
 
 class DownloadPlan(Struct, frozen=True):
-    """What scheduled tests download.
+    """The planned download volume of scheduled restore tests.
 
     Attributes:
-        limit_bytes: for one test of one stack; None without a budget.
-        period_s: the average time between the tests of a stack.
-        cycle_days: in how many days they read all data once.
+        limit_bytes: the limit for one test of one stack; None if there is no budget.
+        period_s: the average interval between a stack's tests.
+        cycle_days: how many days the tests take to read all data once.
     """
 
     limit_bytes: int | None = None
@@ -47,7 +48,7 @@ def plan_downloads(state: State, settings: PolicySettings, now_s: float) -> Down
 
 
 def compute_limit_bytes(state: State, row: StackBackup, now_s: float) -> int | None:
-    """Return how much the stack's scheduled test may download now; None for no limit."""
+    """Return how much the stack's scheduled test may download now, or None for no limit."""
     if state.backup_policy is None:
         return None
     plan, tests = plan_downloads(state, state.backup_policy.settings, now_s), row.tests
@@ -68,7 +69,7 @@ def _find_limit(ascending: list[int], left_bytes: int) -> int:
         if size > (share := left_bytes // (len(ascending) - position)):
             return share
         left_bytes -= size
-    # All fit, and have equal room to grow.
+    # All stacks fit, so the remaining budget is shared equally as headroom.
     return max(ascending, default=0) + left_bytes // max(1, len(ascending))
 
 

@@ -1,4 +1,8 @@
-"""Questions about volumes with copies on other nodes. Pure."""
+"""Queries about replicated volumes: their groups, policies, storage pools and failover conditions.
+
+A volume group is a set of volumes that are mounted together ("companions"), and so are replicated and moved together.
+One node, the writer, has the live data, and other nodes hold read-only mirrors.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 Mounted = tuple[WorkloadSpec, frozenset[str]]
-"""The spec of a replica or a job, and the local volumes that it mounts."""
+"""The spec of a replica or job, paired with the local volumes that it mounts."""
 
 
 def find_group(state: State, volume: str) -> VolumeGroup | None:
@@ -35,7 +39,7 @@ def find_group(state: State, volume: str) -> VolumeGroup | None:
 
 
 def list_task_groups(state: State, task: Task) -> list[VolumeGroup]:
-    """Return the groups of the task's volumes. There are several only until the leader has joined them."""
+    """Return the groups of the task's volumes. There is more than one only until the leader has merged them."""
     if not state.volume_groups:
         return []
     ids = {state.group_by_volume.get(mount.name, "") for mount in state.resolve_spec(task).all_volumes}
@@ -43,18 +47,21 @@ def list_task_groups(state: State, task: Task) -> list[VolumeGroup]:
 
 
 def find_stopping_volume(state: State, task: Task) -> str:
-    """Return a volume whose handover keeps the task from getting a node; "" if there is none."""
+    """Return a volume whose move prevents the task from being scheduled, or "" if there is none."""
     return next((group.volumes[0] for group in list_task_groups(state, task) if group.is_stopping), "")
 
 
 def may_mount_on(state: State, task: Task, node_id: str) -> bool:
-    """Return whether the task's groups let it start on the node. On others than their writer it would start empty."""
+    """Return whether the task's volume groups allow it to start on the node.
+
+    On any node other than their writer, it would start with empty volumes.
+    """
     groups = list_task_groups(state, task)
     return not any(group.is_stopping or not (task.bound_to or group.writer == node_id) for group in groups)
 
 
 def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
-    """Return the tasks that mount a volume of the group, by id."""
+    """Return the tasks that mount a volume of the group, sorted by id."""
     tasks = {task.id: task for name in group.volumes for task in state.list_volume_users(name)}
     return [tasks[task_id] for task_id in sorted(tasks)]
 
@@ -72,7 +79,10 @@ def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
 
 
 def find_initializing_user(state: State, group: VolumeGroup) -> Task | None:
-    """Return a replica that keeps a move from stopping the group's tasks. A shutdown would stop it anyway."""
+    """Return a replica that may still be initializing its data, and so delays a move of the group, or None.
+
+    A move for a node shutdown does not wait, because the shutdown would stop the replica anyway.
+    """
     if group.handover is not None and (group.handover.reason == "shutdown" or group.is_stopping):
         return None
     return next(filter(state.is_initializing, list_placed_users(state, group)), None)
@@ -83,7 +93,10 @@ def describe_initializing(task: Task) -> str:
 
 
 def find_policy(state: State, volume: str) -> VolumePolicy:
-    """Return the volume's own policy. A local volume without one has the cluster's until it gets data."""
+    """Return the volume's replication policy.
+
+    A local volume without its own policy uses the cluster's default until it gets data.
+    """
     policy = state.volume_policies.get(volume)
     if policy is not None:
         return policy
@@ -105,7 +118,10 @@ def make_default_policy(state: State, volume: str) -> VolumePolicy:
 
 
 def _is_default_provisional(state: State) -> bool:
-    """Return whether a single copy is nobody's decision. In a large cluster, a user could have asked for more."""
+    """Return whether the default of a single copy is only provisional, rather than a user's choice.
+
+    In a cluster that is large enough for failover, it counts as a choice, since a user could have asked for more.
+    """
     is_unset = state.feature_level >= GROWING_PROTECTION and "volumes.copies" not in state.settings
     return is_unset and not has_pools_for_failover(state)
 
@@ -116,14 +132,14 @@ def has_pools_for_failover(state: State) -> bool:
 
 
 def may_add_replica(state: State, volumes: Collection[str]) -> bool:
-    """Return whether volumes that are mounted together can get a replica with no restart and against nobody's wish."""
+    """Return whether these volumes can get a mirror automatically, without a restart or overriding a user's choice."""
     policies = [state.volume_policies.get(name) for name in volumes]
     is_wanted = all(policy is not None and policy.awaits_replica for policy in policies)
     return is_wanted and all(is_in_pool(state, name) and name not in state.group_by_volume for name in volumes)
 
 
 def awaits_pool_move(state: State, volume: str) -> bool:
-    """Return whether the volume's data is moving into the storage pool, or is about to. That restarts its apps."""
+    """Return whether the volume's data is moving, or about to move, into the storage pool, which restarts its apps."""
     group, row = find_group(state, volume), state.volumes.get(volume)
     if group is not None and group.handover is not None:
         return group.handover.reason == "pool"
@@ -135,14 +151,14 @@ def awaits_pool_move(state: State, volume: str) -> bool:
         return False
     if group is not None:
         return group.setback is None and not has_lost_writer(state, group)
-    # Volumes with other data on each node get no group.
+    # Volumes that have separate data on each node get no group.
     return all(len(list_live_copies(state, name)) <= 1 for name in find_companions(state, volume))
 
 
 def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
-    """Return the policy of volumes that are mounted together: the most copies, and the least loss.
+    """Return the combined policy of volumes that are mounted together: the most copies and the least allowed loss.
 
-    Its `volume` is the first one with that many copies, which names the group in messages.
+    The result's `volume` is the first volume with that many copies, and names the group in messages.
     """
     policies = [find_policy(state, name) for name in sorted(volumes)]
     first = max(policies, key=lambda policy: policy.copies)
@@ -152,13 +168,13 @@ def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
         first,
         max_loss_s=min(each.max_loss_s for each in copied),
         failover="manual" if is_manual else "auto",
-        # The volumes of single replicas get their policy without a check against the cluster's default `max_loss`.
+        # Per-replica volumes get their policy without being validated against the cluster's default `max_loss`.
         sync_interval_s=min(min(each.sync_interval_s, each.max_sync_interval_s) for each in copied),
     )
 
 
 def count_copies(state: State, volume: str) -> int:
-    """Return how many nodes are to have the volume's data, also for the sake of the others in its group."""
+    """Return the desired number of copies of the volume, which other volumes in its group may raise."""
     group = find_group(state, volume)
     return merge_policies(state, [volume] if group is None else group.volumes).copies
 
@@ -175,20 +191,20 @@ def can_have_pool(state: State, node_id: str) -> bool:
 
 
 def count_pool_hosts(state: State, namespace: str) -> int:
-    """Return how many of the nodes for a namespace can have a storage pool."""
+    """Return how many of the nodes available to a namespace can have a storage pool."""
     tenant = state.find_node_tenant(namespace)
     return sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
 
 
 def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
-    """Return the policy for a database's volume that has none. `hosts` is from `count_pool_hosts`."""
+    """Return the default policy for a database's volume. `hosts` is the result of `count_pool_hosts`."""
     policy = make_default_policy(state, volume)
     copies = max(policy.copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
     return replace(policy, pooled=True, copies=copies, auto_copies=state.feature_level >= GROWING_PROTECTION)
 
 
 def belongs_in_pool(state: State, volume: str) -> bool:
-    """Return whether new data of the volume goes to the pool, on a node that can have one."""
+    """Return whether new data for the volume should go into the storage pool, on nodes that can have one."""
     if find_policy(state, volume).needs_pool:
         return True
     if not state.get_members(lookups.COPYING_POLICIES, ""):
@@ -204,13 +220,13 @@ def is_in_pool(state: State, volume: str) -> bool:
 
 
 def has_lost_writer(state: State, group: VolumeGroup) -> bool:
-    """Return whether the writer is out of service, or does not find the data of a volume."""
+    """Return whether the group's writer is out of service or is missing the data of a volume."""
     copies = (find_live_copy(state, name, group.writer) for name in group.keys)
     return bool(explain_outage(state, group)) or any(copy is None or copy.status == "missing" for copy in copies)
 
 
 def explain_outage(state: State, group: VolumeGroup) -> str:
-    """Return why the writer is out of service, as the rest of a sentence about its node; "" if it is not."""
+    """Return why the writer is out of service, as a phrase such as "is down", or "" if it is in service."""
     if is_away(state, group.writer):
         return "is down"
     node, pool = state.nodes[group.writer], state.storage_pools.get(group.writer)
@@ -225,7 +241,7 @@ def explain_outage(state: State, group: VolumeGroup) -> str:
 
 
 def is_damaged(state: State, volumes: Iterable[str], node_id: str) -> bool:
-    """Return whether the node has found unreadable files in its data or replica of one of `volumes`."""
+    """Return whether the node has found unreadable files in its live data or mirror of any of `volumes`."""
     pool = state.storage_pools.get(node_id)
     return pool is not None and pool.damage is not None and not pool.damage.volumes.keys().isdisjoint(volumes)
 
@@ -237,14 +253,14 @@ def list_intact_mirrors(state: State, group: VolumeGroup) -> list[str]:
 
 
 def list_promotable_nodes(state: State, group: VolumeGroup) -> list[str]:
-    """Return all nodes that may have a round of the group: its mirrors, and former ones that still have theirs."""
+    """Return all nodes that may hold replicated data of the group: mirrors, and former mirrors not yet cleaned up."""
     keys = set(group.keys.values())
     former = (order.node_id for order in state.mirror_discards.values() if order.key in keys)
     return sorted({*group.mirror_ids, *former} - {group.writer})
 
 
 def explain_unfenceable(spec: WorkloadSpec) -> str:
-    """Return why no fence holds a replica, as the rest of a sentence about it; "" if one does."""
+    """Return why a replica cannot be fenced, as a phrase such as "has the host's network", or "" if it can be."""
     if spec.network_mode == "host":
         return "has the host's network"
     for _, container in spec.containers:
@@ -254,7 +270,7 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
 
 
 def explain_spread(state: State, volumes: Iterable[str], node_ids: Collection[str]) -> str:
-    """Return which of `volumes` has other data on one of the nodes, which a move would replace; "" if none has."""
+    """Return an error if a volume has separate data on one of the nodes, which a move would replace, otherwise ""."""
     for name in sorted(volumes):
         home = state.volumes[name].node_id
         if any(node_id != home and find_live_copy(state, name, node_id) for node_id in node_ids):
@@ -263,10 +279,10 @@ def explain_spread(state: State, volumes: Iterable[str], node_ids: Collection[st
 
 
 def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
-    """Return which app of `tasks` waits for a lost node however long it is away; "" if none does.
+    """Return a message if an app of `tasks` must wait indefinitely for its lost node, otherwise "".
 
-    `keep_lost`, which all StatefulSets have, is no reason: a fenced replica does not count as running. But the fence
-    does not stop the node's own client of a network file system.
+    `keep_lost`, which all StatefulSets have, is not a reason to wait, because a fenced replica does not count as
+    running. Writing to a network file system is a reason, because the fence does not stop the node's own client for it.
     """
     names = (
         task.app
@@ -278,12 +294,12 @@ def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
 
 
 def find_mass_loss(state: State) -> Alert | None:
-    """Return the alert that so many nodes were lost at once that tasks and writers stay on them."""
+    """Return the alert that so many nodes were lost at once that tasks and writers are not failed over, or None."""
     return next(iter(state.list_alerts(AlertKind.MASS_NODE_LOSS)), None)
 
 
 def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> str:
-    """Say why no copy replaces the group's writer at Unix time `wall_s` without an order; "" if a new one may."""
+    """Return why the group does not fail over automatically at Unix time `wall_s`, or "" if it may."""
     if not explain_outage(state, group):
         return "the node is up, and its data may reappear"
     if group.fence != "armed":
@@ -305,17 +321,23 @@ def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> st
 
 
 def foresee_failover_problem(state: State, group: VolumeGroup) -> str:
-    """Say why no copy replaces the group's lost writer, also before the leader has recorded it; "" if one may."""
+    """Return why the group's lost writer will not be replaced, or "" if a mirror may take over.
+
+    This works even before the leader has recorded the failover.
+    """
     failover, node = group.failover, state.nodes.get(group.writer)
     if failover is not None and (failover.ordered or failover.problem):
         return failover.problem
-    # A query has no clock. These are the last times that the state has of the loss.
+    # Queries have no clock, so use the latest times that the state has recorded for the loss.
     wall_s = max(0.0 if node is None else node.status_since_s, 0.0 if failover is None else failover.since_s)
     return explain_held_failover(state, group, wall_s)
 
 
 def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:
-    """Return the volume's group if a user may order the promotion of its copy on `node_id`, or of any for ""."""
+    """Return the volume's group if a user may promote its copy on `node_id`, otherwise a refusal.
+
+    An empty `node_id` means any copy.
+    """
     name = short(volume)
     if volume not in state.volumes:
         return not_found("volume", volume)
@@ -333,7 +355,7 @@ def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Re
 
 
 def list_unwatched_copies(state: State) -> list[Alert]:
-    """Return the alerts about late copies that no writer will resolve, by id.
+    """Return the replication lag alerts that no writer will resolve, sorted by id.
 
     Their subjects are the `live_id` of the group's first volume and the mirror's node.
     """
@@ -350,7 +372,7 @@ def list_unwatched_copies(state: State) -> list[Alert]:
 
 
 def list_mounted(state: State) -> Iterator[Mounted]:
-    """Yield what each replica and job mounts or is going to, also while its app is stopped."""
+    """Yield the volumes that each replica and job mounts or will mount, including for stopped apps."""
     tables = (lookups.BY_MOUNT[table] for table in ("apps", "jobs"))
     owners = {key for lookup in tables for key in state.find(lookup, *state.list_terms(lookup))}
     of_specs = lookups.BY_MOUNT["specs"]
@@ -360,7 +382,7 @@ def list_mounted(state: State) -> Iterator[Mounted]:
 
 
 def list_mounted_with(state: State, volumes: Iterable[str], further: Iterable[Mounted] = ()) -> list[Mounted]:
-    """Return what `list_mounted` and `further` have with one of `volumes`, or with one of their companions."""
+    """Return the entries of `list_mounted` and `further` that share volumes with `volumes`, even indirectly."""
     unread: dict[str, list[Mounted]] = defaultdict(list)
     found: list[Mounted] = []
     owners: set[str] = set()
@@ -381,7 +403,7 @@ def list_mounted_with(state: State, volumes: Iterable[str], further: Iterable[Mo
 
 
 def find_owners(state: State, volumes: Collection[str]) -> set[str]:
-    """Return apps and jobs, also deleted ones, among which are all that mount one of `volumes`."""
+    """Return a superset of the apps and jobs, including deleted ones, that mount any of `volumes`."""
     return {
         *state.find_mounting("apps", volumes),
         *state.find_mounting("jobs", volumes),
@@ -401,7 +423,7 @@ def _list_mounted_by(state: State, owner: str) -> Iterator[Mounted]:
             yield select_local(state, spec, (mount.volume for mount in each.used))
     if job is not None and job.spec.all_volumes:
         yield select_local(state, job.spec)
-    # Tasks of other revisions, and those of hooks, may mount other volumes than their owner's spec.
+    # Tasks of other revisions, and hook tasks, may mount different volumes than their owner's current spec.
     for task_id in state.task_ids_by_app.get(owner, ()):
         task = state.tasks[task_id]
         if not task.is_ended_attempt and state.specs[owner, task.revision].all_volumes:
@@ -414,7 +436,7 @@ def select_local(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) 
 
 
 def map_companions(mounted: Iterable[Mounted]) -> Mapping[str, frozenset[str]]:
-    """Return, by volume, those that are mounted together with it, directly or through others, and itself."""
+    """Map each volume to the set of volumes mounted together with it, directly or transitively, including itself."""
     found: dict[str, frozenset[str]] = {}
     for _, names in mounted:
         if names and not names <= found.get(min(names), frozenset()):
@@ -428,6 +450,6 @@ def find_companions(state: State, volume: str) -> frozenset[str]:
 
 
 def list_with_data(state: State, volumes: Iterable[str], node_id: str) -> list[str]:
-    """Return those of `volumes` that have, or had, their data on the node. Only these are in its groups."""
+    """Return the `volumes` that have or had their data on the node. Only these belong to the node's groups."""
     at_home = (name for name in sorted(volumes) if state.volumes[name].node_id == node_id)
     return [name for name in at_home if (copy := find_live_copy(state, name, node_id)) and copy.status != "new"]

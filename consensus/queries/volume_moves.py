@@ -1,4 +1,4 @@
-"""What a node that is drained, removed or deleted still has of volumes with copies, in words for users. Pure."""
+"""Explains which replicated volumes still depend on a node that is being drained, removed or deleted."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from consensus.store.state import State
 
 
 class Hold(Struct, frozen=True):
-    """A reason why the cluster still needs a node.
+    """A reason why the cluster still needs a node for a replicated volume.
 
     Attributes:
-        volume: the one that names its group.
-        blocked: whether something stands in the way.
-        pinned: whether waiting does not help.
+        volume: the volume that names the group.
+        blocked: whether something is preventing progress.
+        pinned: whether the problem will not resolve by waiting.
     """
 
     volume: str
@@ -43,13 +43,13 @@ class Hold(Struct, frozen=True):
 
 
 def follows_drain(state: State, group: VolumeGroup) -> bool:
-    """Return whether the group leaves a writer that drains: it has copies, or a user moves it."""
+    """Return whether the group moves off a draining writer, because it is replicated or a user is moving it."""
     is_moving = group.handover is not None and group.handover.to != group.writer
     return is_moving or merge_policies(state, group.volumes).copies > 1
 
 
 def find_carrying_group(state: State, task: Task) -> VolumeGroup | None:
-    """Return the group whose handover takes the task off its draining node. The task serves until then."""
+    """Return the volume group whose move will take the task off its draining node. The task serves until then."""
     node = state.nodes.get(task.node_id or "")
     if node is None or not node.draining:
         return None
@@ -58,10 +58,10 @@ def find_carrying_group(state: State, task: Task) -> VolumeGroup | None:
 
 
 def find_resuming_node(state: State, task: Task) -> str:
-    """Return the node in maintenance that takes the replica, because its volumes have not left that node; "" if none.
+    """Return the node in maintenance that accepts the replica because its volumes are still there, or "".
 
-    Otherwise a move that stops the apps and then fails would leave them stopped. A rollout waits for the move, since it
-    would replace its own replicas on a draining node again and again.
+    Without this, a move that stops the apps and then fails would leave them stopped. A rollout waits for the move
+    instead, because on a draining node it would keep replacing its own replicas.
     """
     if node_id := find_interrupted_node(state, task):
         return node_id
@@ -74,16 +74,16 @@ def find_resuming_node(state: State, task: Task) -> str:
 
 
 def list_holds(state: State, node_id: str) -> list[Hold]:
-    """Return the volumes with copies that the node writes, or of which it may have the only complete data."""
+    """Return the replicated volumes for which the node is the writer, or may hold the only complete data."""
     return [*list_written(state, node_id), *list_last_copies(state, node_id)]
 
 
 def list_written(state: State, node_id: str) -> Iterator[Hold]:
-    """Yield the volumes with copies that have yet to get another writer than the node."""
+    """Yield the replicated volumes that still have this node as their writer."""
     for _, group in sorted(state.volume_groups.items()):
         if group.writer == node_id and follows_drain(state, group):
             yield explain_move(state, group)
-    # The leader forms no group while it finds no node for a copy.
+    # The leader forms no group while it can find no node for a mirror.
     wanted = state.find(lookups.COPYING_POLICIES, "")
     for name in list_with_data(state, (name for name in wanted if name not in state.group_by_volume), node_id):
         fewer = _suggest_copies(name, state.volumes[name].namespace, 1)
@@ -95,7 +95,7 @@ def list_written(state: State, node_id: str) -> Iterator[Hold]:
 
 
 def explain_move(state: State, group: VolumeGroup) -> Hold:
-    """Say how far the group is on its way from a writer that drains."""
+    """Describe the progress of moving the group off its draining writer."""
     name, handover, setback = merge_policies(state, group.volumes).volume, group.handover, group.setback
     volume = f"volume {short(name)}"
     if has_lost_writer(state, group):
@@ -127,15 +127,15 @@ def explain_move(state: State, group: VolumeGroup) -> Hold:
 
 
 def explain_initializing(state: State, task: Task) -> str:
-    """Say why no move stops the task, and what does."""
+    """Explain why a move does not stop the initializing task, and which command does."""
     stop = f"hivemind stop {in_command(task.app, state.resolve_spec(task).namespace)}"
     return f"{describe_initializing(task)}; `{stop}` stops it anyway"
 
 
 def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:
-    """Yield the volumes whose writer is lost, and of which the node has a mirror.
+    """Yield the volumes whose writer is lost and for which this node has a mirror.
 
-    The state does not tell which mirror is the newest, nor whether one that is not `current` has an older round.
+    The state does not record which mirror is the newest, or whether a mirror that is not `current` has older data.
     """
     for _, group in sorted(state.volume_groups.items()):
         if node_id in group.mirror_ids and has_lost_writer(state, group):
@@ -148,7 +148,7 @@ def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:
 
 
 def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
-    """Yield the volumes of which a draining node still has a mirror. It is `blocked` if no other node replaces it."""
+    """Yield the volumes that still have a mirror on a draining node, `blocked` if no other node can take it."""
     for _, group in sorted(state.volume_groups.items()):
         if node_id not in group.mirror_ids or has_lost_writer(state, group):
             continue

@@ -1,7 +1,7 @@
-"""Whether two apps were declared to share a volume, or one of them is the other's successor as its writer.
+"""Distinguishes two apps that intentionally share a volume from one app taking it over from another.
 
-A renamed service, or one to which a deploy has moved a volume, must not write beside the former writer. That also holds
-while both are being updated, and if only one of the two updates is rolled back.
+A renamed service, or a service to which a deploy has moved a volume, must not write at the same time as the former
+writer. This also applies while both are being updated, and if only one of the two updates is rolled back.
 """
 
 from __future__ import annotations
@@ -20,17 +20,19 @@ from consensus.store.state import State
 
 
 def shorten(volume: str) -> str:
-    """Return the name of a volume without its namespace. Host paths stay as they are."""
+    """Return a volume's name without its namespace. Host paths are returned unchanged."""
     return volume if volume.startswith("/") else short(volume)
 
 
 def map_written(spec: WorkloadSpec | None) -> Mapping[str, Sequence[VolumeMount | BindMount]]:
-    """Return the writable mounts by short name, for stored specs and those of requests alike."""
+    """Return the spec's writable mounts by name without the namespace, for both stored and requested specs."""
     return {} if spec is None else spec.written_mounts
 
 
 def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
-    """Return whether `spec` expects further writers such as `other`: by its mounts, or as one of several replicas."""
+    """Return whether `spec` allows `other` to write concurrently: its mounts are `shared`, or it has several
+    replicas.
+    """
     shared = {mount.shared for each in (spec, other) for mount in each.written_mounts[volume]}
     has_replicas = getattr(spec, "most_replicas", 1) > 1 and not getattr(spec, "is_global", False)
     return shared == {True} or (False not in shared and has_replicas)
@@ -39,9 +41,10 @@ def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool
 def recall_sharing(
     state: State, stack: str, one: str, other: str, volume: str
 ) -> Literal["shared", "apart", "unknown"]:
-    """Return what the retained deploys of a stack say about two services and a volume, all by their short names.
+    """Look up in a stack's retained deploys whether two services have shared a volume.
 
-    `shared`: a deploy had both as its writers. `apart`: each has been its writer, but only without the other.
+    All names are without the namespace. The result is `shared` if some deploy had both as writers, and `apart` if each
+    has been a writer but never together with the other.
     """
     # A restore may have brought back a version that no retained deploy has.
     restored_at_s = max((row.swapped_at_s or 0.0 for row in list_restores(state, stack)), default=0.0)
@@ -57,7 +60,7 @@ def recall_sharing(
 
 
 def are_successive_writers(state: State, task: Task, other: Task, volume: str) -> bool:
-    """Return whether the replicas of two apps may only write to the volume one after the other."""
+    """Return whether the replicas of two apps must write to the volume one after the other, never concurrently."""
     if task.run or other.run or task.app not in state.apps or other.app not in state.apps:
         return False
     one, two, volume = state.resolve_spec(task), state.resolve_spec(other), shorten(volume)
@@ -70,9 +73,9 @@ def are_successive_writers(state: State, task: Task, other: Task, volume: str) -
 
 
 def _has_taken_over(state: State, task: Task, other: Task, volume: str) -> bool:
-    """Return whether one log entry has given the volume to the app of `task`, and begun to take it from the other.
+    """Return whether a single log entry gave the volume to the app of `task` and began removing it from the other.
 
-    Manifests and charts have no record of their deploys.
+    This is the fallback for manifests and charts, whose deploys are not recorded.
     """
     former = state.apps[other.app]
     rollout = state.deployments.get(former.rollout or former.failed_rollout)

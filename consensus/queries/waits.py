@@ -1,4 +1,4 @@
-"""Which operations wait for another one, in words for users."""
+"""Lists the long-running operations that are waiting for another operation, with user-facing descriptions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from consensus.store.tables import list_keys
 
 
 class Waiter(Struct, frozen=True):
-    """An operation that waits. `awaited` names the other operation, and the command that ends it."""
+    """A waiting operation. `awaited` describes the operation that blocks it, and the command to end that one."""
 
     title: str
     awaited: str
@@ -36,21 +36,21 @@ class Waiter(Struct, frozen=True):
 
 
 def list_waiters(state: State, stack: str, now_s: float) -> list[Waiter]:
-    """Return the operations of a namespace that wait for another one."""
+    """Return the operations in a namespace that are waiting for another operation."""
     schedules = list_keys(state, "backup_schedules", stack)
     backups = (each for key in schedules for each in list_schedule_waiters(state, key, now_s))
     return [*list_unscheduled_waiters(state, stack, now_s), *backups]
 
 
 def list_schedule_waiters(state: State, key: str, now_s: float) -> list[Waiter]:
-    """Return the due backup of a volume's schedule, if it waits."""
+    """Return the due backup of a volume's backup schedule, if it is waiting for another operation."""
     schedule = state.backup_schedules[key]
     claim = find_awaited_by_backup(state, schedule, now_s)
     return [Waiter(f"the backup of volume {short(schedule.spec.volume)}", claim.describe())] if claim else []
 
 
 def list_unscheduled_waiters(state: State, stack: str, now_s: float) -> list[Waiter]:
-    """Return `list_waiters` without those of volumes' backup schedules."""
+    """Like `list_waiters`, but without the backups of volume backup schedules."""
     waiters = [Waiter(title, claim.describe()) for title, claim in _list_claimants(state, stack, now_s) if claim]
     for key in state.find(lookups.ACTIVE_UPGRADES, stack):
         if awaited := describe_awaited_by_upgrade(state, state.databases[key]):
@@ -65,13 +65,13 @@ def list_unscheduled_waiters(state: State, stack: str, now_s: float) -> list[Wai
 
 
 def list_node_waiters(state: State, node_id: str) -> list[Waiter]:
-    """Return what the drain of a node waits for."""
+    """Return an entry for each operation that the node's drain is waiting for."""
     claims = operations.list_node_conflicts(state, Step.DRAIN, node_id) if state.nodes[node_id].draining else ()
     return [Waiter(f"the drain of node {node_id}", each.describe()) for each in claims]
 
 
 def describe_awaited_by_upgrade(state: State, database: Database) -> str:
-    """Return what the major upgrade of a database waits for; "" if nothing."""
+    """Describe what a database's major upgrade is waiting for, or return "" if it is not waiting."""
     if database.upgrade is None or not database.upgrade.waits:
         return ""
     step = Step.UPGRADE if database.upgrade.waits == "check" else Step.UPGRADE_CONVERSION
@@ -83,7 +83,7 @@ def describe_awaited_by_upgrade(state: State, database: Database) -> str:
 
 
 def find_awaited_by_backup(state: State, schedule: BackupSchedule, now_s: float) -> Claim | None:
-    """Return what a due backup of a volume waits for."""
+    """Return the claim that blocks a volume's due backup, or None."""
     spec = schedule.spec
     if schedule.running is not None or (spec.suspended and not schedule.is_requested):
         return None
@@ -94,7 +94,7 @@ def find_awaited_by_backup(state: State, schedule: BackupSchedule, now_s: float)
 
 
 def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[str, Claim | None]]:
-    """Yield the operations whose next step is due, each with what keeps it from that step."""
+    """Yield (title, blocking claim or None) for each operation whose next step is due."""
     restore, deploy = find_open_restore(state, stack), find_open_deploy(state, stack)
     if restore and restore.status is RestoreStatus.FETCHING and all(each.is_fetched for each in restore.volumes):
         yield f"restore {restore.number} of stack {stack}", operations.find_restore_conflict(state, restore)
@@ -123,7 +123,7 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
 
 
 def list_busy_stacks(state: State) -> set[str]:
-    """Return the namespaces in which an operation may wait."""
+    """Return the namespaces in which an operation might be waiting."""
     busy = (
         lookups.OPEN_DEPLOYS,
         lookups.ACTIVE_ROLLOUTS,

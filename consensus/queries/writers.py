@@ -1,10 +1,10 @@
-"""Which tasks may write to a volume at the same time.
+"""Enforces the single-writer rule for volumes: decides which tasks may write to a volume at the same time.
 
-Two programs that write to the same files without knowing of each other destroy them: for example PostgreSQL's, after an
-update in which the old and the new replica ran together for a while. Therefore the old replica of an app with one
-replica must end before its successor starts. Tasks may write together if their app has several replicas, if they belong
-to different apps that are wanted at the same time, or if their mounts say `shared`. An app that has taken a volume over
-from another one is its successor, too (`volume_sharing`).
+Two programs that write to the same files without coordination corrupt them. This happens to PostgreSQL, for example, if
+the old and new replicas overlap during an update. The old replica of a single-replica app must therefore stop before
+its successor starts. Tasks may write concurrently if their app has several replicas, if they belong to different apps
+that are both meant to run, or if their mounts are `shared`. An app that has taken over a volume from another app counts
+as its successor (`volume_sharing`).
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ from consensus.store.state import State
 
 
 def find_contested_volume(state: State, task: Task, other: Task) -> str:
-    """Return the volume that keeps `task` from starting, because `other` may still write to it; "" if there is none.
+    """Return a volume that prevents `task` from starting because `other` may still write to it, or "".
 
-    Wanted tasks of different apps, jobs or runs may write together, unless one app is the other's successor.
+    Tasks of different apps, jobs or runs that are both meant to run may write concurrently, unless one app is the
+    other's successor.
     """
     one, two = state.resolve_spec(task).written_volumes, state.resolve_spec(other).written_volumes
     if not one or not two or other.is_ended_attempt:
@@ -50,9 +51,9 @@ def find_contested_volume(state: State, task: Task, other: Task) -> str:
 
 
 def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
-    """Return those of `tasks` that must not start yet, by id, each with a task whose end it waits for.
+    """Map the id of each task that must not start yet to a writer that must stop first.
 
-    If there are several such tasks, one that is about to end is chosen.
+    If there are several such writers, one that is already stopping is preferred.
     """
     writing = [(task, written) for task in tasks if (written := state.resolve_spec(task).written_volumes)]
     if not writing:
@@ -70,7 +71,8 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
     for task in placed:
         for name in state.resolve_spec(task).written_volumes:
             writers.setdefault(name, []).append(task)
-    # The replica whose files a volume is yet to get counts as its writer, so its successor may take its room.
+    # A replica whose files will be copied into a volume counts as that volume's writer, so that its successor may reuse
+    # its capacity.
     givers = {
         each.volume: state.tasks[row.task_id]
         for row in state.data_transfers.values()
@@ -97,30 +99,30 @@ def _mounts_any(spec: AppSpec, names: set[str]) -> bool:
 
 
 def _find_volume(state: State, name: str) -> Volume | None:
-    """Return the volume. A path of the node counts as one of type hostpath."""
+    """Return the volume called `name`. A host path is treated as a volume of type hostpath."""
     if name.startswith("/"):
         return Volume(name=name, type="hostpath", path=name, created_at_s=0.0)
     return state.volumes.get(name)
 
 
 def awaits_end_of(task: Task, other: Task) -> bool:
-    """Return whether `task` only waits for the end of `other` before it starts or gets a node."""
+    """Return whether `task` is waiting only for `other` to stop before it can start or be scheduled."""
     wait = task.wait
     return isinstance(wait, AwaitsWriter | AwaitsPort | AwaitsDevice) and wait.task_id == other.id
 
 
 def blocks_other_app(state: State, task: Task) -> bool:
-    """Return whether a replica of another app only waits until `task` has stopped writing to a volume."""
+    """Return whether a replica of another app is waiting only for `task` to stop writing to a volume."""
     keys = state.find_mounting("specs", state.resolve_spec(task).written_volumes)
     others = (other for app in {app for app, _ in keys} - {task.app} for other in state.list_app_tasks(app))
     return any(other.wanted and awaits_end_of(other, task) for other in others)
 
 
 def follows_when_ready(state: State) -> bool:
-    """Return whether a successor is placed on the node of its predecessor before that has ended.
+    """Return whether a successor is placed on its predecessor's node before the predecessor has stopped.
 
-    Its image is then pulled in time, and if that fails, the predecessor keeps running. Older agents would start the
-    successor at once, so the cluster's feature level decides.
+    Its image is then pulled in advance, and if that fails, the predecessor keeps running. Older agents would start the
+    successor immediately, so this depends on the cluster's feature level.
     """
     return state.feature_level >= FIELDS_SINCE[VolumeMount, "shared"]
 
@@ -128,7 +130,7 @@ def follows_when_ready(state: State) -> bool:
 def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> list[Volume]:
     """Return the volumes in `spec` to which only one replica may write at a time. `app` is None for a job.
 
-    If each replica has a volume of its own, that of the first stands for all of them.
+    For a per-replica volume, the first replica's volume represents all of them.
     """
     spec = spec.of_slot(1)
     return [
@@ -141,8 +143,7 @@ def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> 
 
 
 def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
-    """Return a warning if a rolling update must exceed one of its limits, because only one replica may write to a
-    volume; "" if not."""
+    """Return a warning if the single-writer rule forces a rolling update to violate one of its limits, otherwise ""."""
     alone = list_single_writer_volumes(state, app, app.spec)
     if not alone or not app.spec.replicas or not isinstance(strategy, RollingUpdate):
         return ""
@@ -161,10 +162,10 @@ def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
 
 
 def waits_for_node(state: State, task: Task) -> bool:
-    """Return whether this task must wait for its lost node, because a second copy must not start.
+    """Return whether the task must wait for its lost node, because a second instance must not start.
 
-    The task may still run there. This holds while its app or its run exists. For a job whose runs must not overlap, it
-    holds until the task has ended.
+    The task may still be running there. This applies while its app or run exists. For a job whose runs must not
+    overlap, it applies until the task has ended.
     """
     node = None if task.node_id is None else state.nodes.get(task.node_id)
     if node is None or node.status is not NodeStatus.LOST:
@@ -177,10 +178,10 @@ def waits_for_node(state: State, task: Task) -> bool:
 
 
 def writes_from_afar(state: State, app: App | None, task: Task) -> bool:
-    """Return whether the task and its successor on another node could both write to a remote volume with a single
-    writer.
+    """Return whether the task and a successor on another node could both write to a single-writer network volume.
 
-    False if the app sets `reschedule_after`: its user has decided how long to wait for a lost node.
+    This is false if the app sets `reschedule_after`, because the user has then decided how long to wait for a lost
+    node.
     """
     if state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
         return False
@@ -190,7 +191,7 @@ def writes_from_afar(state: State, app: App | None, task: Task) -> bool:
 
 
 def is_of_app(app: App, task: Task) -> bool:
-    """Return whether `task` belongs to `app`, and not to an earlier app of the same name."""
+    """Return whether `task` belongs to `app`, rather than to an earlier app with the same name."""
     return task.revision >= min((entry.revision for entry in app.history), default=0)
 
 

@@ -7,45 +7,45 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 
 **The node, on trio**
 
-- `node`: `RaftNode`, which runs the core and offers proposals, barriers and changes of the voters.
-- `view`, `state_transfer`: its base classes: what other code can read of it, and export and replacement of its state.
-- `pump`: runs the core's ticks when something is due or has arrived.
+- `node`: `RaftNode`, which runs the core and offers proposals, read barriers and membership changes.
+- `view`, `state_transfer`: base classes of `RaftNode`, for read-only status and for state export and import.
+- `pump`: runs a tick (one pass of the core's event processing) when a timer is due or input has arrived.
 - `proposal`, `waiting`: the outcome of a proposal, and waiting for the results of ticks without polling.
-- `links`: the Protocols that a caller implements. `config`, `errors`, `metrics`: settings, error tree and counters.
+- `links`: the Protocols that a caller implements. `config`, `errors`, `metrics`: settings, exceptions and counters.
 
-**The core, without I/O of its own**
+**The core, which does no I/O itself**
 
-- `core`: `Core` passes each message to its handler and orders the work of a tick.
-- `corrections`: the parts of the Raft protocol, which replace or extend PySyncObj's.
+- `core`: `Core` dispatches each message to its handler and orders the work of a tick.
+- `corrections`: mixins that implement the Raft protocol, replacing or extending PySyncObj's version.
 - `library`, `library_types`, `codec`: PySyncObj's private interface, its types, and msgpack instead of pickle.
-- `messages`: the messages between nodes, and the check of what arrives. `transport`: PySyncObj's transport over links.
-- `relays`: routes through other voters in a partial partition.
-- `follower_progress`: what the leader knows of one follower. `voter_set`: who votes at each index of the log.
+- `messages`: message formats and their validation. `transport`: PySyncObj's transport interface on `RaftLinks`.
+- `relays`: routing through other voters during a partial partition.
+- `follower_progress`: the leader's replication state for one follower. `voter_set`: the voters at each log index.
 
-**Files**
+**Storage**
 
-- `storage`: opens the data directory and checks its files against each other. `offline`: works on a stopped node.
-- `journal`: the log in memory, with its queued changes. `durability`, `flush_thread`: when and where they are synced.
-- `journal_segments`, `segment`, `record`: the log on disk: a folder, a file of it, and an entry in that.
-- `journal_mark`: how much of the log is durable. `commit_mark`: how much of it is committed.
-- `votes`: term and vote.
-- `one_file_journal`: converts the log of earlier versions.
-- `snapshot`, `snapshot_store`: a snapshot file, and its transfer to followers.
-- `durable_file`: replaces a small file atomically, and detects damage.
+- `storage`: opens the data directory and cross-checks its files. `offline`: tools for a stopped node's files.
+- `journal`: the in-memory log and its pending writes. `durability`, `flush_thread`: group commit and its thread.
+- `journal_segments`, `segment`, `record`: the on-disk log: its directory, one segment file, and one entry.
+- `journal_mark`: records how much of the log is durable. `commit_mark`: records how much is committed.
+- `votes`: the persistent term and vote.
+- `one_file_journal`: migrates the single-file log of earlier versions.
+- `snapshot`, `snapshot_store`: the snapshot file, and its transfer to followers.
+- `durable_file`: atomic file replacement with corruption detection.
 
-**Decisions**
+**Design decisions**
 
 - A learner is a node that is not in the voter set of its own log. It never campaigns, but it votes when asked, as Raft
   requires of every server. It becomes a voter when its log says so, without a new SyncObj, so its state machine never
   regresses.
-- The log is a folder of segments. Compaction removes whole files, and never rewrites durable data.
-- The leader sends to voters in every tick, and to learners in rounds of their own (`corrections.fan_out`).
-- A single write is a chain of wake-ups, each of which costs more than the work itself. Therefore the event loop blocks
-  briefly for a small sync on a fast disk, a lone proposal is sent in the step that makes it, and a message from a voter
-  is handled in the step that receives it. The commit index waits for the next append, unless a node that forwarded a
-  command needs it.
-- There is no periodic tick: the pump sleeps until `Core.next_tick_s`.
-- The voter set is derived from the log alone. A copy beside the log could differ from it after a crash.
+- The log is a directory of segments. Compaction removes whole files, and never rewrites durable data.
+- The leader sends to voters in every tick, and to learners in separate rounds (`corrections.fan_out`).
+- The latency of a single write is dominated by thread and task wake-ups, so these are avoided. The event loop blocks
+  briefly for a small sync on a fast disk, a lone proposal is sent in the event loop step that makes it, and a voter's
+  message is handled in the step that receives it. A new commit index is piggybacked on the next append, unless a node
+  that forwarded a command is waiting for it.
+- There is no periodic tick: the tick loop sleeps until `Core.next_tick_s`.
+- The voter set is derived from the log alone. A separate copy could disagree with the log after a crash.
 """
 
 from .config import RaftConfig

@@ -1,7 +1,7 @@
-"""Msgpack instead of pickle in PySyncObj.
+"""Replaces pickle with msgpack inside the PySyncObj Raft library.
 
-The library unpickles what peers send, which lets anyone who can connect execute code. The parts of it that this package
-uses serialise nothing. If some other part does after all, it gets plain msgpack types or an error.
+PySyncObj unpickles data from peers, which lets anyone who can connect execute code. The PySyncObj code that this
+package uses serialises nothing, so this is a safeguard: any other code path gets plain msgpack types or an error.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgpack  # type: ignore[import-untyped]
 
 
 class PlainCodec:
-    """The functions of `pickle` that the library calls, for plain types only."""
+    """A stand-in for the `pickle` functions that PySyncObj calls, limited to plain msgpack types."""
 
     @staticmethod
     def to_bytes(data: bytes | str) -> bytes:

@@ -1,9 +1,9 @@
-"""A small file that names the newest entry of the log that this node knows to be committed.
+"""The commit mark: a small file that persists the index and term of the last known committed entry.
 
-Raft does not need it: a node learns the commit index from the leader. With it, a node that finds no leader after a
-restart can apply its log up to that entry. The file may lag behind, and it may be missing or damaged; then fewer
-entries are applied without a leader. It has the entry's term, too, so it counts only for a log that has this very
-entry, and therefore all earlier committed ones (Raft paper, section 5.3).
+Raft does not require it, because a node learns the commit index from the leader. It lets a restarted node that finds no
+leader apply its log up to that entry. The file may be stale, missing or corrupt; then fewer entries are applied until
+there is a leader. Because it includes the term, it is honoured only if the log contains exactly that entry, and
+therefore all earlier committed entries (Raft paper, section 5.3).
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ def read_commit_mark(data_dir: Path) -> tuple[int, int]:
 
 
 def write_commit_mark(data_dir: Path, index: int, term: int) -> None:
-    """Write the mark durably, and in place, so that a full disk has room for it. Blocks; raises OSError."""
+    """Write the commit mark durably. Blocks, and raises `OSError`.
+
+    The file is overwritten in place, so that this works on a full disk.
+    """
     body = _BODY.pack(index, term)
     descriptor = os.open(data_dir / NAME, os.O_WRONLY | os.O_CREAT, 0o600)
     try:
@@ -53,10 +56,10 @@ def write_commit_mark(data_dir: Path, index: int, term: int) -> None:
 
 
 class CommitMark:
-    """Moves the mark of a running node, at most once in `pause_s`.
+    """Background writer of a running node's commit mark. Writes at most once per `pause_s`.
 
-    A thread of its own writes it and does not report back, because waking the event loop for that cost a node a sixth
-    of the CPU of a write. A failure is logged, and the old mark stays until a retry succeeds.
+    It uses a dedicated thread that does not report back, because waking the event loop cost a sixth of the CPU time of
+    a Raft write. A failure is logged, and the old mark stays until a retry succeeds.
     """
 
     def __init__(self, data_dir: Path, journal: Journal, index: int, pause_s: float) -> None:
@@ -65,7 +68,7 @@ class CommitMark:
         self._pause_s = pause_s
         self._index = index
         self._marks: SimpleQueue[tuple[int, int] | None] = SimpleQueue()
-        """Indexes with their terms; None wakes the thread for its end."""
+        """Pending (index, term) pairs. None wakes the thread for shutdown."""
         self._closing = threading.Event()
         self._is_failing = False
         context = contextvars.copy_context()
@@ -73,14 +76,14 @@ class CommitMark:
         self._thread.start()
 
     def advance(self, commit_index: int) -> None:
-        """Have the newest committed entry that is on this node's disk marked soon. Does not block."""
+        """Schedule a write of the newest entry that is both committed and durable locally. Does not block."""
         index = min(commit_index, self._journal.durable_index)
         if index > self._index and self._journal.holds(index):
             self._index = index
             self._marks.put((index, self._journal.at(index).term))
 
     async def aclose(self) -> None:
-        """Write the newest mark without a pause, and stop the thread."""
+        """Write any pending mark immediately, and stop the thread."""
         self._closing.set()
         self._marks.put(None)
         with trio.CancelScope(shield=True):
@@ -89,7 +92,7 @@ class CommitMark:
     def _run(self) -> None:
         mark, next_write_s, is_last = None, 0.0, False
         while not is_last:
-            # The draining below may have taken the None of `aclose`.
+            # Check for shutdown before blocking: the drain loop below may have consumed the None from `aclose`.
             if mark is None and not self._closing.is_set():
                 mark = self._marks.get()
             is_last = self._closing.wait(max(0.0, next_write_s - time.monotonic()))

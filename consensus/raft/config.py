@@ -1,4 +1,4 @@
-"""Settings of the replicated log, and the reasons for their defaults."""
+"""Raft settings, and the reasons for their defaults."""
 
 from __future__ import annotations
 
@@ -8,66 +8,84 @@ from .journal_segments import SEGMENT_BYTES
 
 
 class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """Times in seconds, sizes in bytes."""
+    """Raft timing and size settings. Times are in seconds, sizes in bytes."""
 
     election_timeout_min_s: float = 0.8
-    """A follower that hears no leader for this long may ask for votes. Several heartbeats. `corrections.elections`
-    extends it for slow disks and networks."""
+    """Minimum time without leader contact before a follower starts an election.
+
+    It spans several heartbeats. `corrections.elections` extends it for slow disks and networks.
+    """
     election_timeout_max_s: float = 1.7
     """Upper end of the random election timeout. The spread avoids split votes."""
     heartbeat_s: float = 0.25
-    """The interval of the leader's messages to a voter without new entries: more than three in the shortest election
-    timeout. Each costs more than a millisecond of CPU, which is most of what an idle node uses."""
+    """Heartbeat interval from the leader to an idle voter. More than three fit in the minimum election timeout.
+
+    Each heartbeat costs over a millisecond of CPU, which is most of what an idle node uses.
+    """
     commit_news_s: float = 0.003
-    """How long a new commit index waits for an append that carries it. A message of its own costs as much as one."""
+    """How long a new commit index waits to be piggybacked on an append.
+
+    Sending it separately costs as much as an append.
+    """
     learner_heartbeat_s: float = 0.7
-    """As `heartbeat_s`, for learners, of which there may be hundreds. Below the peer channel's ping interval."""
+    """Heartbeat interval for learners, of which there may be hundreds. Below the peer channel's ping interval."""
     learner_pace_s: float = 0.0002
-    """The shortest time between rounds to learners, for each learner: a few learners get new entries at once, and many
-    take at most half of the leader's time."""
+    """Minimum time between replication rounds to learners, multiplied by the number of learners.
+
+    A few learners thus get new entries immediately, while many use at most half of the leader's time.
+    """
     fan_out_slice_s: float = 0.002
     """How long the leader sends to learners before it yields to the event loop."""
     leader_fallback_s: float = 2.0
-    """A leader steps down when no quorum has answered for this long. A follower forgets a leader after this silence."""
+    """How long a leader may go without responses from a quorum before it steps down.
+
+    A follower forgets a leader that has been silent for the same time.
+    """
     exchange_timeout_s: float = 3.0
-    """An append or snapshot chunk without an answer is sent again after this, because the link may have dropped it."""
+    """Time after which an unacknowledged append or snapshot chunk is resent, as the link may have dropped it."""
     inbox_slice_s: float = 0.003
-    """How long a tick reads messages, and again proposals, before it yields to the event loop."""
+    """Time budget per tick for handling messages, and separately for proposals, before yielding to the loop."""
     step_slice_s: float = 0.004
-    """Messages are answered in the step of the event loop that receives them until such answers have taken this long.
-    Together with the other slices this bounds one step, which must stay below the limit of 20 ms on loop lag."""
+    """Time budget for handling messages inline, in the event loop step that receives them.
+
+    Together with the other budgets, this bounds one step, which must stay below the 20 ms limit on loop lag.
+    """
     look_around_s: float = 0.5
-    """The interval of work that is not urgent: greeting a leader and expiring guests. Twice as long on an idle node."""
+    """Interval of background maintenance: announcing this node to the leader, and expiring silent non-voters.
+
+    It is twice as long on an idle node.
+    """
 
     entry_bytes_max: int = 128 * 1024
     queue_entries_max: int = 4096
-    """The limit of queued proposals at one leader."""
+    """Maximum number of proposals queued at the leader."""
     batch_bytes: int = 1024 * 1024
-    """The limit of the entries in one append: well above `entry_bytes_max`, and below the peer channel's frame
-    limit."""
+    """Maximum size of the entries in one append: well above `entry_bytes_max`, below the peer frame limit."""
     batch_entries: int = 1024
     apply_slice_s: float = 0.005
     """How long a tick applies entries before it yields to the event loop."""
 
     commit_mark_s: float = 0.1
-    """The shortest time between two writes of the commit mark, each of which is an fdatasync. A node that is killed
-    and then finds no leader lacks the entries of about this time."""
+    """Minimum interval between writes of the persisted commit index, each of which is an fdatasync.
+
+    A node that is killed and restarts without a leader cannot apply the entries of about this last interval.
+    """
     segment_bytes: int = SEGMENT_BYTES
-    """The size of one file of the log. Compaction removes whole files, so up to this much is kept in excess."""
+    """Size of one log segment file. Compaction removes whole files, so up to this much extra is retained."""
     snapshot_after_entries: int = 10_000
     snapshot_after_bytes: int = 64 * 1024 * 1024
-    """A log of this size is compacted, even if it has fewer than `snapshot_after_entries`."""
+    """Log size that triggers compaction, even with fewer entries than `snapshot_after_entries`."""
     snapshot_chunk_bytes: int = 256 * 1024
     tail_entries_kept: int = 2_000
     """Entries kept before the snapshot's index, so that a follower that is slightly behind needs no snapshot."""
     caught_up_entries: int = 200
     """A follower that lacks at most this many committed entries counts as caught up."""
     guest_expiry_s: float = 10.0
-    """A node that is no voter is forgotten after this silence."""
+    """How long a non-voter may be silent before its link is dropped."""
 
     @classmethod
     def local(cls) -> RaftConfig:
-        """Preset for tests and clusters on one machine: elections within a second."""
+        """Return the preset for tests and single-machine clusters, with elections within a second."""
         return cls(
             election_timeout_min_s=0.3,
             election_timeout_max_s=0.6,
@@ -79,7 +97,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def validate(self) -> None:
-        """Raises ValueError that names the settings that contradict each other."""
+        """Raise `ValueError`, listing the settings that are invalid or contradict each other."""
         problems = [text for wrong, text in self._checks() if wrong]
         if problems:
             raise ValueError("; ".join(problems))

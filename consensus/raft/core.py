@@ -1,4 +1,7 @@
-"""PySyncObj with all corrections: which of them handles each message, and the order of work in a tick."""
+"""The Raft core: combines PySyncObj with the protocol mixins, dispatches messages and runs ticks.
+
+The mixins are in `corrections`. A tick is one pass over pending messages, proposals, replication and applying.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ _INBOX_MAX = 10_000
 
 
 class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membership, Compaction, Relaying):
-    """One node's consensus. Takes messages and commands, and produces messages and applied entries. Never blocks."""
+    """One node's non-blocking Raft logic. Consumes messages and commands, sends messages, applies entries."""
 
     def __init__(
         self, *, applied_index: int, committed_voters: tuple[int, VoterSet], commit_index: int = 0, **parts: Any
@@ -34,7 +37,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         self._inbox: deque[tuple[str, Message]] = deque()
         self._has_commands = False
         self._batch_entries = 0
-        """How many commands the last tick with commands appended."""
+        """Size of the most recent batch of appended commands."""
         self._greeted_s = self._chores_s = 0.0
         super().__init__(**parts)
         self.committed_voters_index, self.committed_voters = committed_voters
@@ -42,21 +45,22 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         self._SyncObj__raftCommitIndex = max(applied_index, commit_index)
 
     def receive(self, node_id: str, body: Any) -> None:
-        """Queue a message from a link for the next tick. Drops malformed messages, and all while the queue is full."""
+        """Queue a received message for the next tick. Drop it if it is malformed or the queue is full."""
         if not is_well_formed(body) or len(self._inbox) >= _INBOX_MAX:
             _log.warning("raft_message_dropped", node_id=self.node_id, peer=node_id)
             return
         self._inbox.append((node_id, body))
 
     def link_refused(self, node_id: str) -> None:
-        """Note that a node has refused the redial of a link, so its process has probably ended."""
+        """Handle a refused reconnection to a node. If it is the leader, suspect that its process has exited."""
         if Node(node_id) == self._getLeader():
             self.suspect_leader()
 
     def _onTick(self, timeToWait: float = 0.0) -> None:
-        """Replace the library's tick: read messages, commit, send to followers, and apply entries for a slice of time.
+        """Run one tick, replacing PySyncObj's: handle messages, commit, replicate, and apply entries.
 
-        The driver begins an fdatasync after it, so messages to followers leave before the sync.
+        Applying is limited by a time budget. The caller starts an fdatasync afterwards, so messages to followers leave
+        before the sync.
         """
         self.wants_pump = False
         if self._inbox:
@@ -71,7 +75,8 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             self.transfer_if_level()
         if self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex:
             if self._SyncObj__raftState != LEADER and self.is_voter():
-                # The leader waits for this sync to commit new entries, and not for the older ones to be applied here.
+                # Start the sync before applying: the leader needs it to commit new entries, but does not wait for this
+                # node to apply older ones.
                 self.durability.begin()
             self._SyncObj__applyLogEntries()
             self.compact_if_due()
@@ -80,7 +85,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         self._do_chores()
 
     def _read_inbox(self) -> None:
-        """Handle messages for one slice of time, because hundreds of learners may have answered at once."""
+        """Handle queued messages within a time budget, because hundreds of learners may respond at once."""
         end_s = self.clock() + self.settings.inbox_slice_s
         while self._inbox:
             node_id, message = self._inbox.popleft()
@@ -90,16 +95,17 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
                 return
 
     def next_tick_s(self) -> float:
-        """The time, by `clock`, at which the next tick is due if no message or command arrives before."""
+        """Return the `clock` time at which the next tick is due, unless a message or command arrives first."""
         due_s = self._chores_s + 2 * self.settings.look_around_s
         if self._isLeader():
             return min(due_s, self.next_heartbeat_s(), self.next_round_s())
         return min(due_s, self.next_election_s())
 
     def _do_chores(self) -> None:
-        """Find relays, greet the leader and expire guests, every `look_around_s`.
+        """Run periodic maintenance: find relays, announce this node to the leader, and expire silent non-voters.
 
-        These are not urgent, so they wait for a tick that runs anyway. They cause one only after twice that time.
+        This is due every `look_around_s`. It is not urgent, so it waits for a tick that runs anyway, and forces a tick
+        only after twice that interval.
         """
         now_s = self.clock()
         if now_s >= self._chores_s + self.settings.look_around_s:
@@ -109,14 +115,14 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             self.transport.expire_guests(now_s, self.settings.guest_expiry_s)
 
     def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
-        """Pass a message of another node to the correction that handles it.
+        """Dispatch a peer's message to the mixin that handles its type.
 
-        `messages` lists the fields of each type, and `receive` has checked them. PySyncObj itself handles a message
-        only where a correction calls `pass_to_library`.
+        `messages` lists the fields of each type, and `receive` has validated them. PySyncObj handles a message itself
+        only when a mixin calls `pass_to_library`.
         """
         kind = message["type"]
         if kind not in ("learner", "relay_request"):
-            # A learner needs a link only if this node leads it, or can relay for it.
+            # Learner and relay requests open a return link only if this node leads, or can relay for the sender.
             self.transport.hear(node)
         match kind:
             # From the leader to a follower.
@@ -163,9 +169,9 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
                 raise AssertionError(f"no case handles messages of type {kind}")
 
     def _checkCommandsToApply(self) -> None:
-        """Append the queued commands, for one slice of time. A node that does not lead answers them with NOT_LEADER.
+        """Append queued commands to the log, within a time budget. A non-leader fails them with NOT_LEADER.
 
-        While the leadership is transferred, commands stay queued until another node leads or the transfer ends.
+        During a leadership transfer, commands stay queued until another node leads or the transfer ends.
         """
         if self._isLeader() and self.transferring:
             return
@@ -198,9 +204,9 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         super()._applyCommand(command, callback, commandType)
 
     def is_quiet(self) -> bool:
-        """Whether a command that is proposed now should be sent at once, instead of in a batch with others.
+        """Return whether the node is idle enough to send a new proposal immediately instead of batching it.
 
-        A sole voter always batches: it would otherwise sync the log for each command.
+        A sole voter always batches, because it would otherwise sync the log for each command.
         """
         if self._batch_entries > 1 or self.durability.flushing or not self._SyncObj__otherNodes:
             return False
@@ -214,7 +220,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             return None
 
     def set_storage_full(self, full: bool) -> None:
-        """Note whether the disk is full. A node with a full disk does not lead."""
+        """Record whether the disk is full. A leader with a full disk steps down."""
         if self.storage_full != full:
             self.pump_soon()
         self.storage_full = full
@@ -222,17 +228,17 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             self.step_down(self.raftCurrentTerm, "no room on disk")
 
     def follower_lags(self) -> dict[str, int]:
-        """How many committed entries each follower lacks, as far as this leader knows. Empty if it does not lead."""
+        """Return how many committed entries each follower is known to lack. Empty unless this node is the leader."""
         if not self._isLeader():
             return {}
         commit = self.raftCommitIndex
         return {node.id: max(0, commit - self._SyncObj__raftMatchIndex.get(node, 0)) for node in self.followers()}
 
     def _greet_leader(self) -> None:
-        """Without a leader, tell every reachable voter that this node wants the log.
+        """Ask every reachable voter for replication, if this node is not hearing from a leader.
 
-        A voter does so too, after a longer silence: it may have been removed while it was away, and then no leader
-        sends to it.
+        Learners do this to register with the leader. A voter does it too, after a longer silence: it may have been
+        removed while it was unreachable, and then no leader sends to it.
         """
         now_s = self.clock()
         period_s = self.settings.learner_heartbeat_s

@@ -1,9 +1,9 @@
-"""Group commit: a message that promises durability leaves this node only after the fdatasync that it depends on.
+"""Group commit for the Raft log: messages that promise durability wait for the fdatasync that backs them.
 
-Stock PySyncObj answers first and never syncs. Here a message that promises something (an acknowledged append, a vote, a
-request for votes) waits in `hold` until a flush has covered it. One fdatasync runs at a time, in a thread, and covers
-all changes that were queued during the one before. If there is little to write and the disk has been fast, the event
-loop blocks for it for at most a millisecond, because sleeping and waking up would take longer.
+Stock PySyncObj responds first and never syncs. Here an append acknowledgement, a vote or a vote request waits in `hold`
+until a flush has covered it. One fdatasync runs at a time, in a thread, and covers all changes queued during the
+previous one. If the write is small and the disk has been fast, the event loop blocks on it for up to a millisecond,
+because sleeping and waking up would take longer.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ _log = structlog.get_logger()
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _RETRY_WHEN_FULL_S = 1.0
 _PATIENCE_S = 0.001
-"""How long the event loop blocks for a small flush."""
+"""Maximum time for which the event loop blocks on a small flush."""
 _SLOW_FOR_S = 1.0
-"""How long the event loop does not block again after a flush that took longer than `_PATIENCE_S`."""
+"""How long blocking flushes are disabled after one exceeded `_PATIENCE_S`."""
 
 
 class Durability:
-    """Flushes a journal, and sends the messages that wait for it.
+    """Flushes the log to disk, and releases the messages that were waiting for the flush.
 
     The caller changes the journal, and then calls `begin` once for a batch of changes. `flushed` is called in the event
     loop after each flush. `full` is called with True when the disk is full, and with False after each flush that
@@ -45,7 +45,7 @@ class Durability:
         self.latency = Histogram()
         self._thread: FlushThread | None = None
         self.flushing = False
-        """Whether a flush is under way."""
+        """Whether a flush is in progress."""
         self._began_s = self._impatient_until_s = self._last_flush_s = 0.0
         self._retry_soon: Callable[..., None] = lambda *arguments: None
         self._failed = trio.Event()
@@ -57,14 +57,14 @@ class Durability:
         return max(self._last_flush_s, time.monotonic() - self._began_s if self.flushing else 0.0)
 
     def hold(self, promise: Callable[[], Any]) -> None:
-        """Call `promise` when the journal's current content is durable: at once if it already is."""
+        """Call `promise` once the log's current content is durable, or immediately if it already is."""
         if self._journal.dirty:
             self._held.append((self._journal.revision, promise))
         else:
             promise()
 
     def begin(self) -> None:
-        """Begin to flush the journal's changes. Changes during a flush are flushed together after it."""
+        """Start flushing pending log changes. Changes made during a flush are batched into the next one."""
         if self._thread is None or self.flushing or not self._journal.dirty:
             return
         self.flushing, self._began_s = True, time.monotonic()
@@ -77,7 +77,7 @@ class Durability:
             self._impatient_until_s = time.monotonic() + _SLOW_FOR_S
 
     async def run(self) -> None:
-        """Flush until cancelled, and then once more what is left. Raises OSError if the disk fails."""
+        """Run the flush thread until cancelled, then flush what remains. Raises `OSError` if the disk fails."""
         async with trio.open_nursery() as nursery:
             self._retry_soon = nursery.start_soon
             self._thread = FlushThread(self._ended)
@@ -92,10 +92,10 @@ class Durability:
             raise self._failure
 
     async def _flush_rest(self) -> None:
-        """Leave all entries on disk when the node stops.
+        """Flush the remaining entries at shutdown.
 
-        A follower applies an entry once a quorum has it, which can be before its own disk has it. If the quorum is lost
-        for good, the cluster is recovered from the files of one stopped node, and these should not lack such an entry.
+        A follower applies an entry once a quorum has it, possibly before its own disk does. If the quorum is lost
+        permanently, the cluster is recovered from one stopped node's files, which should not lack an applied entry.
         """
         if self.flushing or self._failure is not None or not self._journal.dirty:
             return

@@ -1,7 +1,8 @@
-"""Files that have either their old or their new content after a crash, and that reveal damage.
+"""Atomic, crash-safe file replacement, with checksums that detect corruption.
 
-A sealed file is `magic (8) | length (8) | crc32 (4) | payload`. It is replaced by a new file, fsync, rename, and fsync
-of the directory (as in Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014).
+A *sealed* file has a checksum header: `magic (8) | length (8) | crc32 (4) | payload`. A file is replaced by writing a
+new file, then fsync, rename, and fsync of the directory (as in Pillai et al., "All File Systems Are Not Created Equal",
+OSDI 2014).
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def replace_durably(path: Path, parts: Sequence[bytes]) -> None:
 
 
 def write_sealed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
-    """Replace `path` by a sealed file of the concatenated parts."""
+    """Atomically replace `path` with the concatenated parts, preceded by a checksum header."""
     checksum = 0
     for part in parts:
         checksum = zlib.crc32(part, checksum)
@@ -46,10 +47,10 @@ def write_sealed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
 
 
 def write_sealed_pieces(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
-    """As `write_sealed`, for a payload that is too large for memory. Returns the payload's length.
+    """Like `write_sealed`, but stream a payload that is too large for memory. Return the payload's length.
 
-    Pauses after each piece for twice the time that it took to make: making pieces in a worker thread holds the
-    interpreter lock, and would slow the event loop down.
+    Sleeps after each chunk for twice the time it took to produce, up to 10 ms. Producing chunks in a worker thread
+    holds the GIL, and would otherwise slow the event loop down.
     """
     fresh = path.with_name(path.name + ".new")
     length = checksum = 0
@@ -76,7 +77,7 @@ def write_sealed_pieces(path: Path, magic: bytes, pieces: Iterable[bytes]) -> in
 
 
 def adopt_durably(source: Path, path: Path) -> None:
-    """Replace `path` by the file `source`, atomically and durably."""
+    """Rename `source` over `path`, atomically and durably."""
     with open(source, "rb") as file:
         os.fsync(file.fileno())
     os.rename(source, path)
@@ -84,7 +85,7 @@ def adopt_durably(source: Path, path: Path) -> None:
 
 
 def read_sealed(path: Path, magic: bytes) -> memoryview:
-    """The payload of a sealed file.
+    """Read a sealed file, verify its checksum, and return the payload.
 
     Raises:
         FileNotFoundError: the file is missing.
@@ -94,7 +95,7 @@ def read_sealed(path: Path, magic: bytes) -> memoryview:
 
 
 def unseal(path: Path, data: bytes, magic: bytes) -> memoryview:
-    """The payload of the sealed bytes `data`. Raises StorageDamaged, which names `path`."""
+    """Verify the header of `data` and return its payload. Raises `StorageDamaged`, naming `path`."""
     if len(data) < _SEAL.size:
         raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)")
     magic_in_file, length, checksum = _SEAL.unpack_from(data)

@@ -1,4 +1,4 @@
-"""The errors of the replicated log.
+"""Exception hierarchy of the Raft package.
 
 ::
 
@@ -8,8 +8,8 @@
     │   │   ├── NotLeader            propose at `leader_id` instead
     │   │   ├── QueueFull            too many outstanding proposals
     │   │   ├── EntryTooLarge        split the entry, or send its content outside the log
-    │   │   ├── StorageFull          no room on disk; the node recovers by itself
-    │   │   └── ChangeRefused        the voters cannot be changed like this now
+    │   │   ├── StorageFull          the disk is full; the node recovers automatically
+    │   │   └── ChangeRefused        this membership change is not possible now
     │   ├── OutcomeUnknown           the entry may have been applied, or may be later
     │   │   └── ProposalTimeout
     │   └── ApplyFailed              the entry was applied, and the state machine raised
@@ -17,8 +17,8 @@
     ├── TransferFailed               no other voter took over in time
     ├── NotRunning                   this node is starting, or has stopped
     └── StorageError
-        ├── StorageDamaged           names the file and the way out
-        ├── LogDiverged              the leader's history is not this node's; names the way out
+        ├── StorageDamaged           a file is corrupt; the message says how to recover
+        ├── LogDiverged              the leader's committed history differs from this node's
         └── StorageMisused           wrong or used data directory, or one in use
 """
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class RaftError(Exception):
-    """Base of all errors of the replicated log. `temporary`: a later retry can succeed."""
+    """Base class of all Raft errors. `temporary` is true if a later retry can succeed."""
 
     temporary: bool = False
 
@@ -48,7 +48,7 @@ class ProposalRefused(ProposalError):
 
 
 class NotLeader(ProposalRefused):
-    """This node does not lead. `leader_id` is the leader as far as this node knows, or None."""
+    """This node is not the leader. `leader_id` is the last known leader, or None."""
 
     def __init__(self, leader_id: str | None) -> None:
         super().__init__(f"not the leader; the leader is {leader_id or 'unknown'}")
@@ -71,11 +71,11 @@ class EntryTooLarge(ProposalRefused):
 
 
 class StorageFull(ProposalRefused):
-    """There is no room for the log on disk."""
+    """The disk that holds the log is full."""
 
 
 class ChangeRefused(ProposalRefused):
-    """Another change of the voters is under way, or this one changes nothing."""
+    """A membership change was rejected: another is in progress, or this one would change nothing."""
 
 
 class OutcomeUnknown(ProposalError):
@@ -109,7 +109,7 @@ class TransferFailed(RaftError):
 
 
 class NotRunning(RaftError):
-    """This node's part of the log is not running."""
+    """The local Raft node is not running."""
 
     temporary = True
 
@@ -119,7 +119,10 @@ class StorageError(RaftError):
 
 
 def describe_rejoin(folder: Path) -> str:
-    """Return how a node goes on without its log in `folder`. Its name, volumes and images stay."""
+    """Return instructions for rejoining the cluster without the log in `folder`.
+
+    The node keeps its name, volumes and images.
+    """
     move = f"run `mv {shlex.quote(str(folder))} {shlex.quote(f'{folder}.old')}`, and " if folder.exists() else ""
     return (
         f"To recover: if other nodes run, {move}start this daemon once with `--join MEMBER --token TOKEN`; it keeps"
@@ -128,9 +131,9 @@ def describe_rejoin(folder: Path) -> str:
 
 
 class StorageDamaged(StorageError):
-    """A file is damaged in a part that was already durable. Starting would silently lose data.
+    """Data that was already durable is corrupt, so starting would silently lose writes.
 
-    `data_dir` is the folder of the log, by default the file's own folder.
+    `data_dir` is the log's directory, and defaults to the directory of the file.
     """
 
     def __init__(self, path: Path, what: str, data_dir: Path | None = None) -> None:
@@ -143,7 +146,10 @@ class StorageDamaged(StorageError):
 
 
 class LogDiverged(StorageError):
-    """A leader wants to replace a committed entry. That takes a recovery or an older disk on one side."""
+    """The leader's log conflicts with an entry that is committed on this node.
+
+    This happens only after a forced recovery, or after a disk was restored to an earlier state on one side.
+    """
 
     def __init__(self, leader_id: str, index: int, folder: Path) -> None:
         super().__init__(
@@ -155,4 +161,4 @@ class LogDiverged(StorageError):
 
 
 class StorageMisused(StorageError):
-    """The data directory is empty, belongs to another node, is already used, or is locked by another process."""
+    """The data directory is unexpectedly empty or initialised, belongs to another node, or is locked."""

@@ -1,8 +1,8 @@
-"""The thread that writes to the disk and syncs it.
+"""The dedicated thread that writes the Raft log to disk and syncs it.
 
-With one write at a time, the overhead of `trio.to_thread` was as large as the sync of a fast disk. Here a flush
-reaches the thread by a queue. Its result returns by a queue too while the event loop blocks for it, and otherwise by a
-callback.
+With one write at a time, the overhead of `trio.to_thread` was as large as the sync itself on a fast disk. Here flushes
+reach the thread through a queue. The result comes back through another queue if the event loop is blocked waiting for
+it, and otherwise through a callback.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Ended = tuple[Flush, BaseException | None]
 
 
 class FlushThread:
-    """Runs one flush after the other. Calls `ended(flush, error)` in the event loop after each; it must not raise."""
+    """Runs flushes sequentially. After each, calls `ended(flush, error)`, which must not raise, in the loop."""
 
     def __init__(self, ended: Callable[[Flush, BaseException | None], None]) -> None:
         self._ended = ended
@@ -28,7 +28,7 @@ class FlushThread:
         self._loop_waits = False
         self._results: SimpleQueue[Ended] = SimpleQueue()
         self._turn = threading.Lock()
-        """Guards the decision between the two ways for a result."""
+        """Guards the choice between returning a result by queue or by callback."""
         self._token = trio.lowlevel.current_trio_token()
         self._thread = threading.Thread(target=self._run, name="raft-flush", daemon=True)
         self._thread.start()
@@ -37,10 +37,10 @@ class FlushThread:
         self._flushes.put(flush)
 
     def run_briefly(self, flush: Flush, patience_s: float) -> Ended | None:
-        """Run a flush while the event loop blocks, for at most `patience_s`.
+        """Submit a flush, and block the event loop for up to `patience_s` seconds waiting for it.
 
-        Returns the result, for which `ended` is not called; or None if the flush takes longer. A short flush ends
-        sooner this way, because the loop need not sleep and wake up.
+        Return the result, in which case `ended` is not called, or None if the flush is still running. A short flush
+        completes sooner this way, because the loop need not sleep and wake up.
         """
         self._loop_waits = True
         self._flushes.put(flush)
@@ -51,7 +51,7 @@ class FlushThread:
             return None if self._results.empty() else self._results.get()
 
     async def aclose(self) -> None:
-        """Stop the thread after the submitted flushes."""
+        """Stop the thread once the submitted flushes have finished."""
         self._flushes.put(None)
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._thread.join)

@@ -1,8 +1,8 @@
-"""The log in memory, with the interface of PySyncObj's journal, and its changes that are not yet on disk.
+"""The in-memory Raft log (PySyncObj calls it the journal), with a queue of pending disk writes.
 
-A change takes effect in memory at once and is queued for the disk. One flush at a time takes the whole queue, and
-writes and syncs it in a worker thread. So one fdatasync covers all changes that were made during the previous one. The
-same flushes write the term and the vote, before the entries.
+A change takes effect in memory immediately and is queued for the disk. One flush at a time takes the whole queue, and
+writes and syncs it in a worker thread. So one fdatasync covers all changes made during the previous one. A flush also
+writes the term and the vote, before the entries.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _SMALL_ENTRIES = 4
 
 
 class Flush:
-    """Changes that are written and synced together. `run` blocks, and may be repeated after an OSError."""
+    """A batch of log changes that are written and synced together. `run` blocks, and can be retried."""
 
     def __init__(
         self,
@@ -56,14 +56,14 @@ class Flush:
 
     @property
     def is_small(self) -> bool:
-        """Whether the flush only appends a few entries, so that its duration is that of one sync."""
+        """Whether the flush only appends a few entries, and so takes about as long as one sync."""
         if self._votes is not None or len(self._changes) != 1:
             return False
         change = self._changes[0]
         return isinstance(change, _Append) and len(change.entries) <= _SMALL_ENTRIES
 
     def run(self) -> None:
-        """Write and sync. Raises OSError, and then keeps the changes that are still to be written."""
+        """Write and sync the changes. On `OSError`, unwritten changes are kept for a retry."""
         if self._votes is not None:
             self._keep_votes(self._votes)
             self._votes = None
@@ -82,13 +82,13 @@ class Flush:
 
 
 class Journal:
-    """Implements the interface of `pysyncobj.journal.Journal` on `JournalSegments`.
+    """The Raft log. Implements the interface of `pysyncobj.journal.Journal` on top of `JournalSegments`.
 
-    `keep_votes` writes term and vote, and blocks until they are durable. The disk may have older entries than the
-    journal, because only whole segments are removed there.
+    `keep_votes` writes the term and vote, and blocks until they are durable. The disk may hold older entries than
+    memory does, because only whole segments are deleted.
 
-    `added` is called with each new entry, and `cut` with the last index after each cut at the end. The voter set is
-    derived from the log by these calls.
+    The `added` callback receives each new entry, and the `cut` callback receives the last index after each truncation.
+    They keep the voter set in sync with the log.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class Journal:
         self.added: Callable[[Entry], None] = lambda entry: None
         self.cut: Callable[[int], None] = lambda last_index: None
 
-    # What PySyncObj calls.
+    # The interface that PySyncObj calls.
 
     def add(self, command: bytes, idx: int, term: int) -> None:
         entry = Entry(command, idx, term)
@@ -163,19 +163,19 @@ class Journal:
         self.revision += 1
 
     def getRaftCommitIndex(self) -> int:
-        """The first entry's index. `Core` sets the commit index at the start, from the commit mark."""
+        """Return the first entry's index. `Core` sets the real commit index at startup, from the commit mark."""
         return self._entries[0].index
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
         """Do nothing; see `getRaftCommitIndex`."""
 
     def onOneSecondTimer(self) -> None:
-        """Do nothing: flushes write term and vote, which the stock journal writes here."""
+        """Do nothing. The stock journal writes the term and vote here; this one writes them in flushes."""
 
     def _destroy(self) -> None:
         """Do nothing: `Storage` closes the files, after the last flush."""
 
-    # Beyond the stock journal's interface.
+    # Extensions to the stock journal's interface.
 
     def reset(self, base: Entry) -> None:
         """Replace all entries by `base`, the last entry of an installed snapshot."""
@@ -186,7 +186,10 @@ class Journal:
         self.cut(0)
 
     def rewrite(self, entries: Sequence[Entry]) -> None:
-        """Replace all entries on disk atomically. Blocks; only for a stopped node, whose journal is closed next."""
+        """Atomically replace all entries on disk.
+
+        Blocks. Use only on a stopped node, and close the journal afterwards.
+        """
         self._segments.restart(entries[0], entries[1:])
         self._segments.sync()
 
@@ -209,11 +212,11 @@ class Journal:
         return self._segments.count
 
     def at(self, index: int) -> Entry:
-        """The entry with this log index, for which `holds` must be true."""
+        """Return the entry at this log index. `holds(index)` must be true."""
         return self._entries[index - self._entries[0].index]
 
     def read(self, index: int, count: int, enough_bytes: int) -> list[Entry]:
-        """Return up to `count` entries from `index` on, but none after the one that reaches `enough_bytes`.
+        """Return up to `count` entries starting at `index`, stopping once their size reaches `enough_bytes`.
 
         `index` must not be before the first entry.
         """
@@ -233,7 +236,7 @@ class Journal:
         return self.revision != self.durable_revision
 
     def begin_flush(self) -> Flush:
-        """Take all queued changes. Run the flush and pass it to `flushed` before the next one begins."""
+        """Move all queued changes into a `Flush`. Run it and pass it to `flushed` before starting another."""
         votes = self._votes if self._votes_dirty else None
         flush = Flush(self._segments, self._changes, self._keep_votes, votes, self.revision)
         self._changes, self._votes_dirty = [], False
@@ -241,12 +244,12 @@ class Journal:
         return flush
 
     def flushed(self, flush: Flush) -> None:
-        """Note that the changes in `flush` are durable."""
+        """Record that the changes in `flush` are durable."""
         self.durable_revision = flush.revision
         self.durable_index = max(self.durable_index, self._flushing_index)
 
     def close(self) -> None:
-        """Close the files. No flush may be under way."""
+        """Close the files. No flush may be in progress."""
         self._segments.close()
 
     def _queue(self, change: _Change) -> None:

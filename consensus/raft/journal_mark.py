@@ -1,8 +1,9 @@
-"""A small file beside the segments that says how much of the log was durable after the last fdatasync.
+"""A high-water mark file that records how much of the Raft log was durable after the last fdatasync.
 
-It is written after every fdatasync, but is itself synced only when the log is cut, replaced or continued in a new
-segment. So it reveals damage in the last batch except after a power cut, and always reveals that the last segment is
-missing. The file `votes` reveals that too.
+The mark distinguishes corruption of durable data from a harmless torn write. It is written after every fdatasync, but
+is itself synced only when the log is truncated, replaced or rolls over to a new segment. So it detects corruption in
+the last batch except after a power failure, and always detects a missing last segment. The `votes` file detects a
+missing last segment too.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ NAME = "mark"
 
 
 class JournalMark:
-    """The open file."""
+    """Writer of the high-water mark file."""
 
     def __init__(self, folder: Path) -> None:
         self._descriptor = os.open(folder / NAME, os.O_RDWR | os.O_CREAT, 0o600)
 
     def write(self, number: int, length: int) -> None:
-        """Note that `length` bytes of the segment `number` are durable, and all earlier segments."""
+        """Record that the first `length` bytes of segment `number`, and all earlier segments, are durable."""
         body = _BODY.pack(number, length)
         os.pwrite(self._descriptor, body + struct.pack("<I", zlib.crc32(body)), 0)
 
@@ -36,7 +37,7 @@ class JournalMark:
 
 
 def read_mark(folder: Path) -> tuple[int, int]:
-    """The number of the last segment and its durable length; zeros if the file is missing or damaged."""
+    """Return the last segment's number and durable length, or zeros if the mark is missing or corrupt."""
     try:
         data = (folder / NAME).read_bytes()
     except FileNotFoundError:

@@ -1,8 +1,8 @@
-"""The log on disk: a folder of segments of bounded size.
+"""The on-disk Raft log: a directory of segment files of bounded size.
 
 A record never spans two segments. A segment is synced before the next one is created, so only the last one can have a
-torn tail, which is cut off. Damage anywhere else is an error. Segments are removed in an order that leaves no gap in
-the log after a crash.
+torn tail, which is truncated. Corruption anywhere else is an error. Segments are removed in an order that leaves no gap
+in the log after a crash.
 
 Use `create_segments` and `open_segments`. All methods block, and only one thread may call them at a time.
 """
@@ -37,11 +37,12 @@ SEGMENT_BYTES = 8 * 1024 * 1024
 
 
 class JournalSegments:
-    """The open log: the offsets of its records, and how much of the last segment is durable.
+    """An open on-disk log. Tracks the record offsets, and how much of the last segment is durable.
 
-    `keep_newest` stores the number of the last segment durably outside this folder. `newest` is the stored number.
+    The `keep_newest` callback durably stores the last segment's number outside this directory, so that a missing
+    segment can be detected. `newest` is the currently stored number.
 
-    After an OSError, the same call may be repeated.
+    A call that raised `OSError` can be retried.
     """
 
     def __init__(self, folder: Path, segments: list[Segment], segment_bytes: int, newest: int = 0) -> None:
@@ -70,8 +71,8 @@ class JournalSegments:
         return self._segments[-1].last_index
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Write entries at the end. They are durable after `sync`."""
-        # Skip those that an earlier, failed call has written.
+        """Append entries. They are durable only after `sync`."""
+        # Skip entries that an earlier, failed call already wrote.
         rest = list(entries[max(0, self.last_index + 1 - entries[0].index) :])
         while rest:
             if not (records := self._fitting(rest)):
@@ -81,7 +82,7 @@ class JournalSegments:
             del rest[: len(records)]
 
     def _fitting(self, entries: Sequence[Entry]) -> list[bytes]:
-        """The records of the first entries that fit in the last segment. An empty segment has room for any entry."""
+        """Encode as many leading entries as fit in the last segment. An empty segment accepts any entry."""
         length, records = self._segments[-1].length, list[bytes]()
         for entry in entries:
             record = encode_record(entry, self._synced)
@@ -105,7 +106,7 @@ class JournalSegments:
         self._open_last([*self._segments, following], HEADER_BYTES)
 
     def _open_last(self, segments: list[Segment], synced: int) -> None:
-        """Make `segments` the log, and write to the last of them."""
+        """Adopt `segments` as the log, and open the last one for writing."""
         descriptor = os.open(segment_path(self._folder, segments[-1].number), os.O_RDWR)
         os.close(self._descriptor)
         self._descriptor, self._segments, self._synced = descriptor, segments, synced
@@ -121,13 +122,12 @@ class JournalSegments:
             self.syncs += 1
 
     def sync_all(self) -> None:
-        """Sync the last segment after opening: a killed process may have left records that are only in the page
-        cache."""
+        """Sync the last segment after opening, as a killed process may have left records in the page cache only."""
         os.fdatasync(self._descriptor)
         self._mark.write(self._segments[-1].number, self._synced)
 
     def truncate(self, last_index: int) -> None:
-        """Remove the entries after `last_index` durably, so that they cannot return behind later appends."""
+        """Durably remove the entries after `last_index`, so that a crash cannot resurrect them after later appends."""
         kept = [segment for segment in self._segments if segment.first_index <= last_index]
         tail = kept[-1]
         length = tail.length_up_to(last_index)
@@ -151,7 +151,7 @@ class JournalSegments:
             del self._segments[0]
 
     def restart(self, base: Entry, following: Sequence[Entry] = ()) -> None:
-        """Replace the whole log by the entry `base` and those `following` it, atomically and durably."""
+        """Atomically and durably replace the whole log with the entry `base` and the entries in `following`."""
         number, replaced = self._segments[-1].number + 1, [segment.number for segment in self._segments]
         fresh = create_segment(self._folder, number, [base, *following], first_index=base.index, restarts=True)
         self._open_last([fresh], fresh.length)
@@ -178,7 +178,7 @@ class JournalSegments:
 
 
 def create_segments(folder: Path, entries: Sequence[Entry], segment_bytes: int = SEGMENT_BYTES) -> None:
-    """Write a new log durably, and replace `folder` by it once it is complete."""
+    """Create a new log in a temporary directory, then durably replace `folder` with it."""
     fresh = folder.with_name(folder.name + ".new")
     shutil.rmtree(fresh, ignore_errors=True)
     fresh.mkdir()
@@ -199,7 +199,7 @@ def create_segments(folder: Path, entries: Sequence[Entry], segment_bytes: int =
 def open_segments(
     folder: Path, segment_bytes: int = SEGMENT_BYTES, newest: int = 0
 ) -> tuple[JournalSegments, list[Entry]]:
-    """Open a log and read its entries. Cuts off a torn tail with a warning.
+    """Open a log and read its entries. A torn tail is truncated with a warning.
 
     `newest` is the stored number of the last segment, or 0 if none is known. The log must have that segment or a later
     one.
@@ -237,7 +237,7 @@ def open_segments(
 
 
 def _numbers(folder: Path, marked: int) -> tuple[list[int], list[int]]:
-    """The numbers of the log's segments, and of older segments that a restart of the log replaced.
+    """Return the numbers of the current segments, and of leftover segments that `restart` superseded.
 
     Raises:
         StorageDamaged: a segment is missing.

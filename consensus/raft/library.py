@@ -1,7 +1,7 @@
-"""PySyncObj 0.3.17 as this package uses it: the private names that the corrections rely on, with their types.
+"""Typed adapter for the private interface of the PySyncObj 0.3.17 Raft library.
 
-Every correction is a subclass of `Library` that overrides the few methods concerned. The version is pinned, and
-`tests/consensus/raft/test_library.py` fails when one of these names changes.
+Each Raft protocol mixin in `corrections` subclasses `Library` and overrides a few methods. The PySyncObj version is
+pinned, and `tests/consensus/raft/test_library.py` fails if one of the private names changes.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ PINNED_VERSION = "0.3.17"
 
 
 def install_codec_and_journal() -> None:
-    """Replace pickle and the stock journal in the library. Idempotent.
+    """Monkey-patch PySyncObj to use msgpack instead of pickle, and our `Journal`. Idempotent.
 
-    The library makes its journal with the module-level `createJournal(conf.journalFile)`; `Library` passes an open
+    PySyncObj creates its journal with the module-level `createJournal(conf.journalFile)`; `Library` passes an open
     `Journal` in place of the file name.
     """
     pysyncobj.syncobj.pickle = PlainCodec
@@ -47,7 +47,7 @@ def _accept_open_journal(journal: Journal) -> Journal:
 
 
 class Library(SyncObj, ABC):  # type: ignore[misc]
-    """`SyncObj`, with types for its private fields and with the state and methods that the corrections share."""
+    """Base class of the Raft mixins: `SyncObj` with typed private fields, and shared state and helpers."""
 
     _SyncObj__raftLog: Journal
     _SyncObj__raftState: int
@@ -93,14 +93,14 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         self.rng = rng
         self.clock = clock
         self.progress: dict[Node, FollowerProgress] = {}
-        """Of each follower, while this node leads."""
+        """Replication progress of each follower, while this node is the leader."""
         self.storage_full = False
         self.committed_voters: VoterSet = voters.latest
         self.committed_voters_index = 0
         self.wants_pump = False
-        """A tick used up its slice of time: the next one should follow at once."""
+        """Set when a tick exhausted its time budget, so that the next tick should follow immediately."""
         self.pump_soon: Callable[[], None] = lambda: None
-        """Requests a tick."""
+        """Callback that requests a tick."""
         others = [Node(voter) for voter in voters.latest if voter != node_id]
         super().__init__(Node(node_id), others, self._library_settings(), nodeClass=Node, transportClass=transport)
         # `RaftNode` loads the snapshot before it makes the core; the library's own dump file is never used.
@@ -126,7 +126,7 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         )
 
     def followers(self) -> set[Node]:
-        """Voters and learners that this node replicates to when it leads."""
+        """Return the voters and learners that this node replicates to when it is the leader."""
         return self._SyncObj__otherNodes | self._SyncObj__readonlyNodes
 
     def is_follower(self, node: Node) -> bool:
@@ -150,36 +150,36 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         """Let PySyncObj itself handle a message from `node`."""
         SyncObj._SyncObj__onMessageReceived(self, node, message)
 
-    # Methods that one correction defines and others call.
+    # Methods that one mixin implements and other mixins call.
 
     @abstractmethod
     def step_down(self, term: int, why: str) -> None:
-        """See `corrections.elections`."""
+        """Become a follower. Implemented in `corrections.elections`."""
 
     @abstractmethod
     def follow_leader(self, node: Node, message: Message, verified_index: int) -> None:
-        """See `corrections.elections`."""
+        """Record the leader and its commit index. Implemented in `corrections.elections`."""
 
     @abstractmethod
     def replicate(self) -> None:
-        """See `corrections.replication`."""
+        """Send pending entries and heartbeats to voters. Implemented in `corrections.replication`."""
 
     @abstractmethod
     def receive(self, node_id: str, body: Any) -> None:
-        """See `core`."""
+        """Queue a received message. Implemented in `core`."""
 
     @abstractmethod
     def answers(self, node: Node) -> bool:
-        """See `corrections.commitment`."""
+        """Return whether a follower is responsive. Implemented in `corrections.commitment`."""
 
     @abstractmethod
     def most_advanced_voter(self) -> Node | None:
-        """See `corrections.commitment`."""
+        """Return the connected voter with the longest log. Implemented in `corrections.commitment`."""
 
     @abstractmethod
     def follow_voters(self) -> None:
-        """See `corrections.membership`."""
+        """Sync PySyncObj's peer list with the log's voter set. Implemented in `corrections.membership`."""
 
     @abstractmethod
     def forget_waiting(self, index: int) -> None:
-        """See `corrections.applying`."""
+        """Fail the proposals up to `index`, which a snapshot skipped. Implemented in `corrections.applying`."""

@@ -1,4 +1,4 @@
-"""PySyncObj's types as this package uses them: nodes, messages, callbacks and the states of a server."""
+"""Types shared with the PySyncObj Raft library: node ids, messages, callbacks and Raft roles."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from typing import Any
 from pysyncobj import FAIL_REASON
 from pysyncobj.node import Node as LibraryNode
 
-# Importing PySyncObj replaces this function by one for Windows, in the whole process (win_inet_pton.py, line 76).
+# Undo a process-wide patch: importing PySyncObj installs a Windows version of this function (win_inet_pton.py, line
+# 76).
 socket.inet_ntop = _socket.inet_ntop
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
@@ -23,5 +24,7 @@ __all__ = ["CANDIDATE", "FAIL_REASON", "FOLLOWER", "LEADER", "Callback", "Messag
 
 
 class Node(str, LibraryNode):  # type: ignore[misc]
-    """PySyncObj's node as a string, its id: each write hashes and compares nodes a hundred times, and `str` does so
-    in C."""
+    """A PySyncObj node, represented as its id string for speed.
+
+    Each write hashes and compares nodes about a hundred times, and `str` does that in C.
+    """

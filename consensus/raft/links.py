@@ -1,4 +1,4 @@
-"""The Protocols that the replicated log depends on: links to other nodes, and the state machine."""
+"""Interfaces that users of the Raft package implement: network links and the state machine."""
 
 from __future__ import annotations
 
@@ -7,57 +7,57 @@ from typing import Any, Protocol
 
 
 class LinkReceiver(Protocol):
-    """Receives the events of links. Its methods are synchronous, run in the trio thread, and never raise."""
+    """Receives messages and link events. Its methods are synchronous, run in the trio thread, and never raise."""
 
     def message(self, node_id: str, body: Any) -> None: ...
 
     def up(self, node_id: str) -> None:
-        """The outgoing link to `node_id` works."""
+        """Called when the outgoing link to `node_id` is established."""
 
     def down(self, node_id: str) -> None:
-        """The link has ended. That says nothing about the node, because a firewall may have reset the connection."""
+        """Called when the link is lost. The node may still be up: a firewall may have reset the connection."""
 
     def refused(self, node_id: str) -> None:
-        """The node's port was closed when the link was redialled. Called at most once after each `down`."""
+        """Called when reconnecting finds the node's port closed, at most once after each `down`."""
 
 
 class RaftLinks(Protocol):
-    """One-way links to other nodes, which reconnect by themselves. A link keeps the order of messages, but may lose
-    some."""
+    """One-way links to other nodes that reconnect automatically. Messages stay in order, but may be lost."""
 
     def connect(self, node_id: str) -> None:
-        """Keep an outgoing link to `node_id` until `disconnect`."""
+        """Maintain an outgoing link to `node_id` until `disconnect` is called."""
 
     def disconnect(self, node_id: str) -> None: ...
 
     def send(self, node_id: str, body: Any) -> bool:
-        """Queue `body`, which has plain msgpack types, without blocking. False if there is no link or its queue is
-        full."""
+        """Queue a message of plain msgpack types without blocking. Return False if the link is down or full."""
 
     def listen(self, receiver: LinkReceiver) -> None: ...
 
 
 class StateMachine(Protocol):
-    """The replicated state that the log's entries change."""
+    """The replicated state machine to which committed entries are applied."""
 
     def apply_in_steps(self, index: int, entry: bytes) -> Generator[None, None, Any]:
-        """Apply one entry. Must be deterministic, without a clock or random numbers, and must not raise.
+        """Apply one entry, as a generator that yields between steps.
 
-        The state must change in the last step, because another state may replace it in between.
+        It must be deterministic (no clock or random numbers) and must not raise. It may change the state only in its
+        last step, because a snapshot may replace the state between steps.
         """
 
     def image(self) -> Callable[[], Iterable[bytes]]:
-        """Freeze the state, quickly, in the event loop. The returned function encodes it in pieces in a worker thread.
+        """Capture the state for a snapshot, and return a function that encodes it in chunks.
 
-        Encoding a piece should take well under a millisecond, because it blocks the event loop. The returned function
-        may raise ValueError if the state is damaged.
+        This method runs in the event loop and must be quick. The returned function runs in a worker thread, and may
+        raise `ValueError` if the state is corrupt. Encoding one chunk should take well under a millisecond, because
+        holding the GIL blocks the event loop.
         """
 
     def load(self, data: memoryview) -> Callable[[], Iterable[object]]:
-        """Decode an encoded state in a worker thread. The returned function replaces the state, in the event loop.
+        """Decode a snapshot in a worker thread, and return a function that installs it in the event loop.
 
-        That function must be quick. It returns the replaced state in pieces, because freeing a large state at once
-        would block the event loop.
+        That function must be quick. It returns the old state in chunks to be freed gradually, because freeing a large
+        state at once would block the event loop.
 
         Raises:
             ValueError: this version cannot read the encoded state.

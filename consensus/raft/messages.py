@@ -1,8 +1,8 @@
-"""The messages that nodes of the log send each other, and the check of received ones.
+"""Formats of the Raft messages between nodes, and validation of received messages.
 
-Each message is a dict with `type` and `from_term` (the sender's term). Other messages are dropped, in particular
-PySyncObj's own `apply_command`: peers are authenticated, but may run another version or have a bug. `core.Core` names
-the handler of each type.
+Each message is a dict with `type` and `from_term` (the sender's term). Anything not listed here is dropped, in
+particular PySyncObj's own `apply_command`: peers are authenticated, but may run another version or have a bug.
+`core.Core` dispatches each type to its handler.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FIELDS: dict[str, dict[str, type]] = {
     "relayed": {"sender": str, "body": dict},
 }  # fmt: skip
 RELAYING = ("relay_request", "relay_offer", "relay", "relayed")
-"""These types are never relayed themselves."""
+"""The message types that implement relaying through a third node. They are never relayed themselves."""
 _APPEND_FIELDS: dict[str, type] = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 
 
@@ -57,7 +57,7 @@ def _has(message: dict[str, Any], fields: dict[str, type]) -> bool:
 
 
 def _are_entries(entries: list[Any], previous: int) -> bool:
-    """Whether each entry has a non-empty command, a term, and the index after that of the entry before it."""
+    """Return whether the entries have non-empty commands, terms, and consecutive indexes after `previous`."""
     for offset, entry in enumerate(entries, 1):
         if not isinstance(entry, (list, tuple)) or len(entry) != 3:
             return False

@@ -1,4 +1,4 @@
-"""The metrics of one node of the log."""
+"""Metrics of one Raft node."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ LATENCY_BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.
 
 
 class Histogram:
-    """Counts of latencies up to each of `LATENCY_BUCKETS_S`. The last count is that of longer latencies."""
+    """A latency histogram with the bounds `LATENCY_BUCKETS_S`, plus an overflow bucket."""
 
     def __init__(self) -> None:
         self._counts = [0] * (len(LATENCY_BUCKETS_S) + 1)
@@ -35,11 +35,11 @@ class RaftMetrics(Struct, frozen=True, kw_only=True):
     """A node's counters and sizes at one moment."""
 
     elections: int
-    """How many terms this node began in order to ask for votes."""
+    """Number of elections that this node has started."""
     proposals: int
     proposals_failed: int
     commit_latency: Latencies
-    """From a proposal to its application, at the leader."""
+    """Time from proposing an entry to applying it, measured at the leader."""
     sync_latency: Latencies
     """The duration of a flush: writes and fdatasync."""
     journal_bytes: int
@@ -49,5 +49,5 @@ class RaftMetrics(Struct, frozen=True, kw_only=True):
     snapshot_bytes: int
     snapshot_write_s: float
     follower_lag_entries: dict[str, int]
-    """How many committed entries each follower lacks. Empty if this node does not lead."""
+    """How many committed entries each follower lacks. Empty unless this node is the leader."""
     storage_full: bool

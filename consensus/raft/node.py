@@ -1,4 +1,4 @@
-"""`RaftNode` runs one node of the replicated log on trio."""
+"""The public API of the Raft package: `RaftNode` runs one Raft node on trio."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ _log = structlog.get_logger()
 
 
 class Applied(msgspec.Struct, frozen=True):
-    """A proposal that the leader has applied: its log index, and the result of the state machine."""
+    """The result of a successful proposal: its log index and the state machine's return value."""
 
     index: int
     result: Any
 
 
 class RaftNode(StateTransfer):
-    """One node of the replicated log.
+    """One Raft node, with proposals, linearizable reads, membership changes and leadership transfer.
 
     Before the very first `run`, call `found` on the first node of a cluster, and `learn` on every other node. Later
     starts read everything from `data_dir`.
@@ -74,13 +74,13 @@ class RaftNode(StateTransfer):
         self._first_voters: tuple[str, ...] | None = None
         self._hints: set[str] = set()
         self.image_failed: Callable[[str], None] = lambda reason: None
-        """Called when the state machine finds its own state damaged while it makes a snapshot. Must not raise."""
+        """Called if the state machine finds its state corrupt while taking a snapshot. Must not raise."""
         self.may_relay: Callable[[], bool] = lambda: True
-        """Whether all nodes know the messages of `corrections.relaying`."""
+        """Returns whether every node's version supports message relaying (`corrections.relaying`)."""
         self._storage: Storage | None = None
         self._mark: CommitMark | None = None
         self._pump: Pump
-        """Set whenever `_core` is."""
+        """The tick loop. Initialised whenever `_core` is set."""
         self._applied = Threshold()
         self._confirmed = Waiters()
         self._leadership_changed = trio.Event()
@@ -89,11 +89,11 @@ class RaftNode(StateTransfer):
 
     @property
     def has_state(self) -> bool:
-        """Whether the data directory has a node's files. Then call neither `found` nor `learn`."""
+        """Whether the data directory is already initialised. If so, call neither `found` nor `learn`."""
         return has_identity(self._data_dir)
 
     def found(self) -> None:
-        """Found a new cluster, whose only voter is this node, at the next `run`."""
+        """Bootstrap a new cluster at the next `run`, with this node as the only voter."""
         self._first_voters = (self.node_id,)
 
     def learn(self, voters: Sequence[str]) -> None:
@@ -102,7 +102,10 @@ class RaftNode(StateTransfer):
         self.update_voters(voters)
 
     def update_voters(self, voters: Sequence[str]) -> None:
-        """Also ask these nodes for the leader: a learner may have been away while all voters were replaced."""
+        """Add nodes to contact when searching for the leader.
+
+        A learner needs this if all voters were replaced while it was offline.
+        """
         self._hints |= set(voters) - {self.node_id}
         if self._core is not None:
             self._core.transport.hint(self._hints)
@@ -111,7 +114,7 @@ class RaftNode(StateTransfer):
     # Running.
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part in the cluster until cancelled.
+        """Run the node until cancelled.
 
         Reports `started` once the state is restored from disk: the snapshot, and the entries after it that are known
         to be committed. Later entries wait for a leader.
@@ -190,7 +193,7 @@ class RaftNode(StateTransfer):
         return core
 
     def _observe(self) -> None:
-        """Wake the tasks that wait for a change that this tick made."""
+        """Publish the results of a tick, waking tasks that wait for an index, a condition or a leader change."""
         core = self._core
         self._applied.advance(0 if core is None else core.raftLastApplied)
         self._advance_mark()
@@ -213,7 +216,7 @@ class RaftNode(StateTransfer):
         )
 
     async def _keep_voters(self) -> None:
-        """Save each committed voter set for the next start."""
+        """Persist each newly committed voter set for the next start."""
         leadership = self._leadership
         while True:
             kept = leadership.voters
@@ -224,7 +227,8 @@ class RaftNode(StateTransfer):
                 try:
                     await trio.to_thread.run_sync(self._storage.save_voters, *committed)
                 except OSError as error:
-                    # The log has the set too. After a restart this node may only show an older set for a moment.
+                    # Harmless: the log has the voter set too. After a restart, this node may briefly report an older
+                    # set.
                     _log.warning("raft_voters_not_kept", node_id=self.node_id, error=str(error))
 
     # LinkReceiver: events of the links.
@@ -256,7 +260,7 @@ class RaftNode(StateTransfer):
     # Waiting.
 
     async def wait_caught_up(self, node_id: str) -> None:
-        """Return once `caught_up(node_id)` is true. Raises NotLeader if this node does not lead any more."""
+        """Wait until `caught_up(node_id)` is true. Raises `NotLeader` if this node loses leadership."""
         await self._confirmed.wait(lambda: not self.is_leader or self.caught_up(node_id))
         if not self.is_leader:
             raise NotLeader(self.leader_id)
@@ -266,7 +270,7 @@ class RaftNode(StateTransfer):
         await self._applied.wait(index)
 
     async def wait_leadership(self, seen: Leadership) -> Leadership:
-        """Return the leadership as soon as it differs from `seen`."""
+        """Wait until the leadership status differs from `seen`, and return the new status."""
         while self._leadership == seen:
             await self._leadership_changed.wait()
         return self._leadership
@@ -284,16 +288,16 @@ class RaftNode(StateTransfer):
         core, began_s = self._accept(entry), time.monotonic()
         answer = self._queue(core, entry, timeout_s)
         if core.is_quiet():
-            # Nothing else is under way, so the entry is sent without waiting for a turn of the event loop.
+            # The node is idle, so send the entry now instead of waiting for the next event loop iteration.
             self._pump.step()
         else:
-            # The next tick sends it with the other proposals of this turn.
+            # The next tick sends it in a batch with the other proposals of this event loop iteration.
             core.pump_soon()
         await answer.over.wait()
         return self._conclude(answer, began_s, timeout_s)
 
     async def propose_each(self, entries: Sequence[bytes], *, timeout_s: float) -> list[Applied | RaftError]:
-        """Propose independent entries together, and return for each what `propose` would return or raise.
+        """Propose a batch of independent entries, and return each entry's result or exception.
 
         Raises:
             ProposalRefused: none of the entries was proposed. The subclass says why.
@@ -308,12 +312,12 @@ class RaftNode(StateTransfer):
             try:
                 outcomes.append(self._conclude(answer, began_s, timeout_s))
             except RaftError as error:
-                # Its traceback would refer to `outcomes`, in a cycle.
+                # Drop the traceback, which would form a reference cycle through `outcomes`.
                 outcomes.append(error.with_traceback(None))
         return outcomes
 
     def _accept(self, entry: bytes) -> Core:
-        """Return the core if `entry` may be proposed now. Raises ProposalRefused."""
+        """Check that `entry` may be proposed now, and return the core. Raises `ProposalRefused`."""
         if len(entry) > self._config.entry_bytes_max:
             raise EntryTooLarge(len(entry), self._config.entry_bytes_max)
         return self._leading()
@@ -334,14 +338,17 @@ class RaftNode(StateTransfer):
         return Applied(index, result)
 
     async def add_voter(self, node_id: str, *, timeout_s: float) -> None:
-        """Make a learner a voter, and return once the change is committed. Only one change can be under way.
+        """Promote a learner to voter, and wait until the change is committed.
 
-        Raises: as `propose`, and ChangeRefused.
+        Only one membership change can be in progress. Raises the errors of `propose`, including `ChangeRefused`.
         """
         await self._change("add", node_id, timeout_s)
 
     async def remove_voter(self, node_id: str, *, timeout_s: float) -> None:
-        """Make a voter a learner. A leader can remove itself, and then steps down. Raises: as `add_voter`."""
+        """Demote a voter to learner. A leader may remove itself, and then steps down.
+
+        Raises the same errors as `add_voter`.
+        """
         await self._change("rem", node_id, timeout_s)
 
     async def _change(self, kind: Literal["add", "rem"], node_id: str, timeout_s: float) -> None:
@@ -361,8 +368,10 @@ class RaftNode(StateTransfer):
         return answer
 
     def send_commit(self, node_id: str) -> None:
-        """At the leader: send the commit index to this voter now, because it waits for an entry, and not with the next
-        append."""
+        """Send the leader's commit index to a voter immediately, instead of with the next append.
+
+        Use this when that voter is waiting for an entry to be applied.
+        """
         if self._core is not None:
             self._core.send_commit(node_id)
 
@@ -376,22 +385,22 @@ class RaftNode(StateTransfer):
         return self._applied.value < known
 
     def get_read_index(self) -> int:
-        """Return the index up to which entries may have been acknowledged, if this node still leads.
+        """Return the highest index that may have been acknowledged to a client, assuming this node still leads.
 
-        Raises NotLeader.
+        Raises `NotLeader`.
         """
         core = self._core
         if core is None or not core._isLeader():
             raise NotLeader(self.leader_id)
-        # A new leader knows what earlier ones have committed only once the first entry of its own term is.
+        # A new leader knows what its predecessors committed only once the first entry of its own term commits.
         index: int = max(core.raftCommitIndex, core._SyncObj__noopIDx or 0)
         return index
 
     async def read_barrier(self, *, timeout_s: float) -> int:
-        """Confirm by a new round of heartbeats that this node leads.
+        """Confirm leadership with a new round of heartbeats, and return the read index.
 
-        Returns the index that a replica must have applied to answer a consistent read (the read index of Ongaro's
-        dissertation, section 6.4). Raises NotLeader or BarrierFailed.
+        A replica must have applied that index to serve a linearizable read (Ongaro's dissertation, section 6.4). Raises
+        `NotLeader` or `BarrierFailed`.
         """
         core = self._leading()
         term = core.raftCurrentTerm

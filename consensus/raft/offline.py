@@ -1,6 +1,6 @@
-"""Work on the files of a stopped node: inspect and repair them, and recover a cluster that has lost its quorum.
+"""Offline tools for a stopped Raft node's files: inspection, repair, and recovery from quorum loss.
 
-All functions block. They take the node's lock, which keeps a daemon from using the files at the same time.
+All functions block. They take the data directory's lock, so that no daemon uses the files at the same time.
 """
 
 from __future__ import annotations
@@ -21,13 +21,18 @@ from .voter_set import Identity, VoterChange, VoterSet, encode_change, load_iden
 from .votes import Votes, load_votes, save_votes
 
 _TERMS_AHEAD = 1000
-"""Voters that were only cut off go on with elections. With a higher term they would end the recovered node, and with
-the same one their entries would be taken for its own."""
+"""How far a forced recovery advances the term.
+
+Old voters that were merely partitioned keep holding elections. With a higher term they would stop the recovered node,
+and with an equal term their entries would be mistaken for its own.
+"""
 
 
 class Inspection(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of a data directory. Entries up to `last_index` are in the log, and those up to `committed_index`
-    are known to be committed."""
+    """A summary of a Raft data directory.
+
+    The log ends at `last_index`, and entries up to `committed_index` are known to be committed.
+    """
 
     node_id: str
     term: int
@@ -43,7 +48,7 @@ class Inspection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def inspect(data_dir: Path) -> Inspection:
-    """Summarise the directory.
+    """Return a summary of a stopped node's data directory.
 
     Raises:
         StorageDamaged: a file is missing or damaged.
@@ -70,13 +75,13 @@ def inspect(data_dir: Path) -> Inspection:
 
 
 def read(data_dir: Path) -> tuple[Snapshot | None, list[Entry]]:
-    """Read the snapshot and the entries after it. Raises as `inspect`."""
+    """Return the snapshot and the entries after it. Raises the same errors as `inspect`."""
     with open_stopped(data_dir) as stopped:
         return stopped.snapshot, stopped.entries
 
 
 def begin(data_dir: Path, node_id: str, state: Iterable[bytes], *, index: int, term: int) -> None:
-    """Create the files of a new cluster's only voter, whose log continues from `state`, the encoded state at `index`.
+    """Initialise a new single-voter cluster from `state`, an encoded snapshot taken at `index`.
 
     Raises:
         StorageMisused: the directory already has a node's files.
@@ -89,11 +94,11 @@ def begin(data_dir: Path, node_id: str, state: Iterable[bytes], *, index: int, t
 
 
 def make_sole_voter(data_dir: Path) -> Inspection:
-    """Make this node the only voter, by a membership entry that is appended durably. Raises as `inspect`.
+    """Force this node to be the only voter, by durably appending a membership entry.
 
-    Use it only if the quorum is lost for good. The cluster keeps all entries in this node's log, even uncommitted ones,
-    and loses those that only other nodes had. No other node may ever run again with its old files, because it could be
-    elected by the old voters.
+    Use this only if the quorum is lost permanently. The cluster keeps all entries in this node's log, even uncommitted
+    ones, and loses those that only other nodes had. No other node may ever run again with its old files, because the
+    old voters could elect it. Raises the same errors as `inspect`.
     """
     storage = _open(data_dir)
     try:
@@ -113,12 +118,12 @@ def make_sole_voter(data_dir: Path) -> Inspection:
 
 
 class StoppedLog:
-    """The locked files of a stopped node, for a repair. After a change, only close them.
+    """A stopped node's locked Raft files, opened for repair. After one modification, they must be closed.
 
     Attributes:
-        snapshot: the state at some index, or None.
-        entries: those after the snapshot.
-        first_index, last_index: the ends of the log, which may begin before the snapshot.
+        snapshot: the snapshot, or None if there is none.
+        entries: the log entries after the snapshot.
+        first_index, last_index: the bounds of the log, which may begin before the snapshot.
         committed_index: the newest entry that is known to be committed.
     """
 
@@ -136,7 +141,7 @@ class StoppedLog:
         return journal.at(index).term if journal.holds(index) else None
 
     def copy_to(self, folder: Path) -> None:
-        """Copy all files durably to `folder`, which must not exist. After an OSError no part of a copy is left."""
+        """Durably copy all files to `folder`, which must not exist. On `OSError`, the partial copy is removed."""
         folder.mkdir(mode=0o700)
         try:
             for path in sorted(self._data_dir.rglob("*")):
@@ -151,7 +156,7 @@ class StoppedLog:
             raise
 
     def blank(self, indexes: Collection[int]) -> None:
-        """Replace these entries by empty ones of the same terms, atomically. All other entries stay."""
+        """Atomically replace the entries at `indexes` with no-ops of the same terms, keeping all other entries."""
         journal = self._storage.journal
         journal.rewrite([Entry(NO_OP, e.index, e.term) if e.index in indexes else e for e in journal[:]])
 
@@ -168,7 +173,7 @@ class StoppedLog:
 
 @contextmanager
 def open_stopped(data_dir: Path) -> Iterator[StoppedLog]:
-    """Open and lock the files of a stopped node. Raises as `inspect`."""
+    """Open and lock a stopped node's files. Raises the same errors as `inspect`."""
     storage = _open(data_dir)
     try:
         yield StoppedLog(data_dir, storage)

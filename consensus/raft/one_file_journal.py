@@ -1,4 +1,4 @@
-"""Converts the log of earlier versions, a single file, to segments.
+"""Migrates the single-file Raft log of earlier versions to the segmented format.
 
 File `journal`: `magic (8) | generation (8) | crc32 (4)`, then records (record.py). Its mark is `journal.mark`:
 `generation (8) | durable length (8) | crc32 (4)`.
@@ -24,7 +24,7 @@ _MAGIC = b"HMJRNAL1"
 
 
 def convert_one_file_journal(data_dir: Path, segments: Path, segment_bytes: int) -> None:
-    """Convert a one-file journal in `data_dir`, if there is one, to the folder `segments`. Omits a torn tail.
+    """Convert the single-file log in `data_dir`, if any, into the directory `segments`, dropping a torn tail.
 
     Crash-safe: the folder appears once it is complete, and the file is removed after that.
 

@@ -1,4 +1,7 @@
-"""The outcome of one proposal: PySyncObj's failure reasons as errors that say whether the entry may be applied."""
+"""Tracks the outcome of one Raft proposal, and translates PySyncObj's failure codes into exceptions.
+
+The exception type tells the caller whether the entry may still be applied.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from .library_types import FAIL_REASON
 
 
 class Proposal:
-    """PySyncObj's callback for one proposal. Stores the outcome and wakes the proposer.
+    """The completion callback that PySyncObj calls for one proposal. Stores the outcome and wakes the proposer.
 
     Setting `over` without an outcome makes the proposal time out.
     """
@@ -38,10 +41,9 @@ class Proposal:
         self.over.set()
 
     def get_outcome(self, timeout_s: float) -> tuple[int, Any]:
-        """Return the entry's log index and result, once `over` is set. Raises a ProposalError if the proposal did not
-        succeed.
+        """Return the entry's log index and result, or raise a `ProposalError`. Call this once `over` is set.
 
-        `timeout_s` is only for the error's text.
+        `timeout_s` is used only in the error message.
         """
         if not self._answered:
             raise ProposalTimeout(f"no result within {timeout_s} s; it may still be applied")

@@ -1,4 +1,7 @@
-"""Runs the core's ticks: when the core has work due, and at once when something has arrived."""
+"""The Raft tick loop, which runs the core whenever a timer is due or input has arrived.
+
+A tick is one pass of the core over its pending messages, proposals, replication and committed entries.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from .waiting import Alarm, Deadlines
 
 
 class Pump:
-    """Runs the ticks of one core, and calls `observe` after each."""
+    """Schedules the ticks of one Raft core, and calls `observe` after each."""
 
     def __init__(self, core: Core, observe: Callable[[], None]) -> None:
         self._core = core
@@ -21,10 +24,10 @@ class Pump:
         self._deadlines = Deadlines()
         self._failure: Exception | None = None
         self._stepping_s = 0.0
-        """The duration of all ticks since the last one of `run`."""
+        """Time spent in ticks since `run` last woke up. Limits the inline ticks of `step`."""
 
     async def run(self) -> None:
-        """Tick until cancelled. Raises any error of a tick."""
+        """Run ticks until cancelled. Re-raises any error of a tick."""
         core = self._core
         while True:
             if self._failure is not None:
@@ -37,14 +40,14 @@ class Pump:
             await self._alarm.sleep(min(core.next_tick_s() - core.clock(), self._deadlines.expire()))
 
     def kick(self) -> None:
-        """Request a tick in the next turn of the event loop."""
+        """Request a tick in the next event loop iteration."""
         self._alarm.ring()
 
     def step(self) -> None:
-        """Tick now, so that a voter's message or a finished flush is answered without another turn of the event loop.
+        """Run a tick inline, to react to a voter's message or a finished flush without an event loop round trip.
 
-        Waits for the next turn after all if such ticks have taken `step_slice_s` since the last one: a single read can
-        contain many messages.
+        If inline ticks have already used `step_slice_s` since the last scheduled tick, only request a tick instead: a
+        single socket read can contain many messages.
         """
         core = self._core
         if self._stepping_s > core.settings.step_slice_s:
@@ -53,7 +56,7 @@ class Pump:
         try:
             self._tick()
         except Exception as error:
-            # `run` raises the error. The caller's task has nothing to do with it.
+            # Let `run` raise the error, because it is unrelated to the caller's task.
             self._failure = error
             self.kick()
         if core.wants_pump:
@@ -62,18 +65,21 @@ class Pump:
             self._alarm.ring_by(core.news_due_s)
 
     def flushed(self) -> None:
-        """Tick at the leader after a flush, because entries may be committed now. A follower has sent its answers."""
+        """Handle a finished flush: on the leader, tick, because entries may now be committed.
+
+        A follower needs no tick, as its held responses have already been sent.
+        """
         if self._core._isLeader():
             self.step()
 
     def end_within(self, timeout_s: float, over: trio.Event) -> None:
-        """Set `over` after `timeout_s`, unless it is set before."""
+        """Set the event `over` after `timeout_s`, unless it has been set by then."""
         deadline_s = self._core.clock() + timeout_s
         self._deadlines.add(deadline_s, over)
         self._alarm.ring_by(deadline_s)
 
     def _tick(self) -> None:
-        """Tick, which sends messages, and then begin the flush, so that both run at the same time."""
+        """Run one tick and then start the flush, so that the disk write overlaps with the messages sent."""
         core = self._core
         began_s = time.monotonic()
         core._onTick()

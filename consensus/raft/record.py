@@ -1,10 +1,10 @@
-"""An entry of the log, and its record on disk.
+"""Raft log entries and their on-disk record format.
 
 Record: `magic (4) | length (4) | crc32 (4) | index (8) | term (8) | synced (8) | payload`.
 
 `synced` is how many bytes of the file were durable before this record was written. A valid record therefore proves that
-all earlier bytes up to its `synced` were once intact: a bad record there is damage. A bad record after that is the torn
-end of a write that was never acknowledged.
+all bytes before its `synced` offset were once intact, so a bad record there is corruption. A bad record after that
+offset is the torn end of a write that was never acknowledged.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections.abc import Iterator
 import msgspec
 
 REGULAR, NO_OP, MEMBERSHIP = b"\0", b"\1", b"\2"
-"""The first byte of an entry's command: a command of the state machine, an empty entry, or a change of the voters."""
+"""Entry types, stored in the first byte of the command: state machine command, no-op, membership change."""
 
 _RECORD = struct.Struct("<4sIIQQQ")
 _COVERED = struct.Struct("<IQQQ")
@@ -24,10 +24,10 @@ _MAGIC = b"\xf5HMr"
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
-    """One entry of the log. PySyncObj uses tuples of these fields, so it can be indexed and unpacked like one.
+    """One Raft log entry. It can be indexed and unpacked like the tuples that PySyncObj expects.
 
-    The garbage collector does not track entries. Tens of thousands of them live long, and walking them blocked the loop
-    for 47 ms at 20,000 writes a second.
+    Entries are exempt from garbage collector tracking. Tens of thousands of them are long-lived, and traversing them
+    blocked the event loop for 47 ms at 20,000 writes a second.
     """
 
     command: bytes
@@ -42,7 +42,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 def encode_record(entry: Entry, synced: int) -> bytes:
-    """The record of `entry`. `synced` is how many bytes of the file are durable now."""
+    """Encode `entry` as a record. `synced` is how many bytes of the file are currently durable."""
     checksum = zlib.crc32(_COVERED.pack(len(entry.command), entry.index, entry.term, synced))
     checksum = zlib.crc32(entry.command, checksum)
     head = _RECORD.pack(_MAGIC, len(entry.command), checksum, entry.index, entry.term, synced)
@@ -50,7 +50,7 @@ def encode_record(entry: Entry, synced: int) -> bytes:
 
 
 def read_record(data: bytes, offset: int) -> tuple[Entry, int, int] | None:
-    """The entry at `offset`, its `synced`, and the offset of its end; None if no valid record begins there."""
+    """Return the entry at `offset`, its `synced` value and its end offset, or None if the record is invalid."""
     if offset + _RECORD.size > len(data):
         return None
     magic, length, checksum, index, term, synced = _RECORD.unpack_from(data, offset)
@@ -64,7 +64,7 @@ def read_record(data: bytes, offset: int) -> tuple[Entry, int, int] | None:
 
 
 def read_records(data: bytes, offset: int) -> tuple[list[Entry], list[int]]:
-    """The entries of the records from `offset` up to the first bad one, and the offset at which each record ends."""
+    """Read records from `offset` until the first invalid one. Return their entries and end offsets."""
     entries: list[Entry] = []
     ends: list[int] = []
     while (record := read_record(data, offset)) is not None:
@@ -75,7 +75,7 @@ def read_records(data: bytes, offset: int) -> tuple[list[Entry], list[int]]:
 
 
 def proven_length(data: bytes, bad: int) -> int:
-    """How many bytes of `data` were once durable, according to the valid records after the bad one at `bad`."""
+    """Return how many bytes of `data` were once durable, judging by the valid records after offset `bad`."""
     proven = 0
     at = data.find(_MAGIC, bad + 1)
     while at != -1:

@@ -1,9 +1,10 @@
-"""Routes through another voter to the nodes that this node cannot connect to. No I/O.
+"""The routing table for relaying Raft messages through another voter during a partial partition. No I/O.
 
-A node that lacks a link asks the voters that it reaches. Those that have the link offer to relay, and an offer expires
-unless it is repeated. Each direction has its own route, because a firewall may block only one.
+A node that cannot connect to a target asks the voters that it can reach. Voters with a link to the target offer to
+relay, and an offer expires unless it is renewed. Each direction has its own route, because a firewall may block only
+one.
 
-Without relays, a node that is cut off from the leader alone gets no entries. Worse, the only voter that reaches a
+Without relays, a node that is cut off only from the leader gets no entries. Worse, the only voter that reaches a
 majority may have too short a log to be elected (Ng et al., "Omni-Paxos", EuroSys 2023, section 2).
 """
 
@@ -13,11 +14,11 @@ from collections.abc import Set
 
 ASK_EVERY_S = 0.9
 _VALID_S = 3.5
-"""Longer than three periods of asking."""
+"""Lifetime of a relay offer: longer than three request intervals."""
 
 
 class Relays:
-    """The routes of one node. Times are seconds on its clock."""
+    """One node's relay routes. Times are seconds on its clock."""
 
     def __init__(self) -> None:
         self.by_target: dict[str, str] = {}
@@ -26,21 +27,25 @@ class Relays:
         self._asked_s = 0.0
 
     def choose_wanted(self, unlinked: Set[str], now_s: float) -> list[str]:
-        """Return the nodes to ask about now. A link that has only just failed is likely to reconnect."""
+        """Return the targets for which to request a relay now.
+
+        A target must have been unlinked in two consecutive rounds, because a link that just failed is likely to
+        reconnect.
+        """
         if now_s < self._asked_s + ASK_EVERY_S:
             return []
         before, self._unlinked, self._asked_s = self._unlinked, unlinked, now_s
         return sorted(unlinked & before)
 
     def accept(self, target: str, relay: str, now_s: float) -> bool:
-        """Note an offer, unless another relay is in use. Returns whether `target` had no route."""
+        """Record a relay offer, unless another relay is in use. Return whether `target` had no route before."""
         is_new = target not in self.by_target
         if self.by_target.setdefault(target, relay) == relay:
             self._offered_s[target] = now_s
         return is_new
 
     def expire(self, linked: Set[str], now_s: float) -> list[str]:
-        """Forget the routes that are old, unnecessary or without a link to their relay. Returns their targets."""
+        """Remove routes that have expired, are no longer needed or have an unlinked relay. Return their targets."""
         ended = [
             target
             for target, relay in self.by_target.items()

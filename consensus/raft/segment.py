@@ -1,7 +1,7 @@
-"""One segment of the log on disk: a header, then records.
+"""File format of one Raft log segment: a header, followed by records.
 
-Header: `magic (8) | number (8) | first index (8) | restarts (8) | crc32 (4)`. Segments are numbered in the order of
-their entries. One that restarts the log replaces all segments with lower numbers. Only the last segment is written to.
+Header: `magic (8) | number (8) | first index (8) | restarts (8) | crc32 (4)`. Segments are numbered in log order. A
+segment with the `restarts` flag supersedes all segments with lower numbers. Only the last segment is written to.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Segment(msgspec.Struct):
 
     @property
     def last_index(self) -> int:
-        """One below `first_index` if the segment has no record."""
+        """The index of the last entry, or `first_index - 1` if the segment is empty."""
         return self.first_index + len(self.ends) - 1
 
     @property
@@ -42,7 +42,7 @@ class Segment(msgspec.Struct):
         return self.ends[-1] if self.ends else HEADER_BYTES
 
     def length_up_to(self, index: int) -> int:
-        """The offset at which the record of the entry `index` ends."""
+        """Return the offset at which the record of entry `index` ends."""
         return self.ends[index - self.first_index]
 
 
@@ -62,7 +62,7 @@ def create_segment(folder: Path, number: int, entries: Sequence[Entry], *, first
     body = _MAGIC, number, first_index, restarts
     parts = [_HEADER.pack(*body, _checksum(number, first_index, restarts))]
     for entry in entries:
-        # Each record declares those before it durable, because the file becomes durable as a whole.
+        # Each record may declare all earlier records durable, because the file is written atomically.
         parts.append(encode_record(entry, segment.length))
         segment.ends.append(segment.length + len(parts[-1]))
     replace_durably(segment_path(folder, number), parts)
@@ -90,12 +90,12 @@ def read_complete_segment(folder: Path, number: int) -> tuple[Segment, list[Entr
 
 
 def read_last_segment(folder: Path, number: int, marked_length: int) -> tuple[Segment, list[Entry], int]:
-    """Read the last segment, which may end in a torn record. Also returns the length of the file with that record.
+    """Read the last segment, which may end in a torn record. Return it, its entries and the full file length.
 
-    `marked_length` is its durable length according to the mark.
+    `marked_length` is the segment's durable length according to the high-water mark file.
 
     Raises:
-        StorageDamaged: the segment is damaged in a part that was durable.
+        StorageDamaged: a part of the segment that was durable is corrupt.
     """
     data = segment_path(folder, number).read_bytes()
     segment, entries = _read(folder, number, data)
@@ -105,7 +105,7 @@ def read_last_segment(folder: Path, number: int, marked_length: int) -> tuple[Se
 
 
 def cut_segment(descriptor: int, length: int) -> None:
-    """Cut the file off after `length` bytes, durably."""
+    """Durably truncate the file to `length` bytes."""
     os.ftruncate(descriptor, length)
     os.fsync(descriptor)
 

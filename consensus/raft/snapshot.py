@@ -1,4 +1,4 @@
-"""Snapshot files: a header and the encoded state, protected by length and checksum, and replaced atomically."""
+"""Raft snapshot files: a header and the encoded state, checksummed and replaced atomically."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _LENGTH = struct.Struct("<I")
 
 
 class SnapshotHeader(msgspec.Struct, frozen=True):
-    """The file's state includes all entries up to `index`, which is of `term`. `voters` is the voter set there."""
+    """Snapshot metadata: the index and term of the last included entry, and the voter set at that index."""
 
     index: int
     term: int
@@ -34,13 +34,15 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 
 def base_entry(header: SnapshotHeader) -> Entry:
-    """The first entry of a log that continues the snapshot. Only its index and term matter: it is never applied."""
+    """Return the placeholder first entry of a log that follows the snapshot.
+
+    Only its index and term matter: it is never applied.
+    """
     return Entry(NO_OP, header.index, header.term)
 
 
 def write_snapshot(path: Path, header: SnapshotHeader, state: Iterable[bytes]) -> int:
-    """Replace the snapshot file durably. `state` is the encoded state in pieces. Blocks; returns the file's size in
-    bytes."""
+    """Durably replace the snapshot file with the chunks in `state`. Blocks, and returns the size in bytes."""
     head = msgspec.msgpack.encode(header)
     return write_sealed_pieces(path, _MAGIC, itertools.chain([_LENGTH.pack(len(head)) + head], state))
 
@@ -51,7 +53,7 @@ def read_snapshot(path: Path) -> Snapshot:
 
 
 def adopt_snapshot(path: Path, source: Path) -> Snapshot:
-    """Check the received file `source` and replace the snapshot file by it, durably; blocks.
+    """Validate the received file `source`, and durably install it as the snapshot file. Blocks.
 
     Raises:
         StorageDamaged: `source` is damaged.

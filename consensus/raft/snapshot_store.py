@@ -1,4 +1,4 @@
-"""The snapshot on disk, and its transfer from the leader to a follower in chunks that can resume at an offset."""
+"""Stores the Raft snapshot on disk, and transfers it from leader to follower in resumable chunks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .snapshot import Snapshot, SnapshotHeader, adopt_snapshot, write_snapshot
 
 
 class SnapshotSending:
-    """One transfer to one follower. Reads the same file to the end, even if a newer snapshot replaces it."""
+    """An outgoing snapshot transfer. It keeps reading the same file even if a newer snapshot replaces it."""
 
     def __init__(self, path: Path, index: int) -> None:
         self.index = index
@@ -23,7 +23,7 @@ class SnapshotSending:
         self._size = os.fstat(self._descriptor).st_size
 
     def chunk(self, size_bytes: int) -> dict[str, Any]:
-        """Fields of the message with the next chunk."""
+        """Return the message fields for the next chunk."""
         data = os.pread(self._descriptor, size_bytes, self.offset)
         return {"snapshot": self.index, "size": self._size, "offset": self.offset, "data": data}
 
@@ -32,7 +32,7 @@ class SnapshotSending:
 
 
 class SnapshotReceiving:
-    """A snapshot that is being received, in a file of its own until it is complete."""
+    """An incoming snapshot transfer, written to a temporary file until it is complete."""
 
     def __init__(self, path: Path, index: int, size_bytes: int) -> None:
         self.index = index
@@ -42,7 +42,7 @@ class SnapshotReceiving:
         self._file = open(path, "wb")  # noqa: SIM115 - stays open over many messages
 
     def write(self, offset: int, data: bytes) -> None:
-        """Write a chunk. Ignores one that does not begin where the received data ends."""
+        """Append a chunk, or ignore it if its offset is not the end of the data received so far."""
         if offset == self.offset:
             self._file.write(data)
             self.offset += len(data)
@@ -52,7 +52,7 @@ class SnapshotReceiving:
         return self.offset >= self.size_bytes
 
     def install(self, target: Path) -> Snapshot:
-        """Check the received file and replace the snapshot `target` by it, durably; blocks.
+        """Validate the received file, and durably install it as the snapshot `target`. Blocks.
 
         Raises:
             StorageDamaged: the received file is damaged.
@@ -91,7 +91,7 @@ class SnapshotStore:
         return receiving.install(self.path)
 
     def adopt(self, path: Path) -> None:
-        """Replace the snapshot file by `path`, which the caller has checked, durably; blocks."""
+        """Durably install `path`, which the caller has validated, as the snapshot file. Blocks."""
         adopt_durably(path, self.path)
 
     def open_sending(self) -> SnapshotSending | None:

@@ -1,4 +1,4 @@
-"""Exports a node's applied state to a file, and replaces it by that of another node."""
+"""Exports a Raft node's applied state to a file, and replaces diverged state with another node's."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .view import NodeView
 
 
 class StateTransfer(NodeView):
-    """The part of `RaftNode` that exports and replaces the state."""
+    """Base class of `RaftNode` that implements state export and replacement."""
 
     _fsm: StateMachine
     _data_dir: Path
@@ -34,14 +34,14 @@ class StateTransfer(NodeView):
         return header
 
     async def replace_state(self, receive: Callable[[int, Path], Awaitable[None]]) -> int:
-        """Replace this node's state, which differs from that of the others, on disk and in memory.
+        """Replace this node's diverged state, on disk and in memory, and return the new state's index.
 
-        `receive(at_least, path)` must write another node's snapshot file, of index `at_least` or later, to `path`. The
-        node applies no entries meanwhile, but still appends them. Do not call it at the leader, which must apply what
-        it appends. Returns the index of the new state.
+        `receive(at_least, path)` must write another node's snapshot file, of index `at_least` or later, to `path`.
+        Meanwhile the node appends entries but does not apply them. Do not call this on the leader, which must apply
+        what it appends.
 
         Raises:
-            NotRunning: the node does not run.
+            NotRunning: the node is not running.
             StorageDamaged, ValueError: the received file cannot be used.
             OSError: the disk fails. Errors of `receive` are raised too.
         """

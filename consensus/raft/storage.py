@@ -1,4 +1,4 @@
-"""Opens the files of a node's data directory together, and checks them against each other.
+"""Creates and opens a Raft node's data directory, and checks that its files are consistent.
 
 - `identity`: the node's id and the voters.
 - `votes`: term and vote.
@@ -52,7 +52,7 @@ class Storage:
 
     @property
     def applied_index(self) -> int:
-        """The index of the snapshot, or that of the log's first entry, which is empty, if there is no snapshot."""
+        """The snapshot's index or, without a snapshot, the index of the log's initial no-op entry."""
         return self.snapshots.index or self.journal.first.index
 
     def read_commit_index(self) -> int:
@@ -63,7 +63,7 @@ class Storage:
 
     @property
     def committed_voters(self) -> tuple[int, VoterSet]:
-        """The newest voter set that is known to be committed, from `identity` or the snapshot, and its index."""
+        """The index and members of the newest voter set known to be committed, from `identity` or the snapshot."""
         if self._identity.index > self.applied_index or self.snapshots.header is None:
             return self._identity.index, self._identity.voters
         return self.applied_index, self.snapshots.header.voters
@@ -79,7 +79,7 @@ class Storage:
 
 
 def has_identity(data_dir: Path) -> bool:
-    """Whether the directory belongs to a node."""
+    """Return whether the directory has been initialised for a node."""
     return (data_dir / "identity").exists()
 
 
@@ -96,7 +96,7 @@ def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
     data_dir.mkdir(parents=True, exist_ok=True)
     used = has_identity(data_dir) or (data_dir / "snapshot").exists()
     if not used and _has_log(data_dir):
-        # An interrupted first start leaves a log without entries, and may be repeated.
+        # An interrupted first start leaves an empty log. Allow it to be retried.
         convert_one_file_journal(data_dir, data_dir / "log", SEGMENT_BYTES)
         segments, entries = open_segments(data_dir / "log")
         segments.close()
@@ -111,7 +111,7 @@ def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
 
 
 def open_storage(data_dir: Path, node_id: str, segment_bytes: int = SEGMENT_BYTES) -> Storage:
-    """Open the files of an earlier start. New segments of the log have at most `segment_bytes`.
+    """Lock and open an existing data directory. `segment_bytes` limits the size of new log segments.
 
     Raises:
         StorageMisused: the directory is empty, belongs to another node, or is in use by another process.
@@ -126,7 +126,7 @@ def open_storage(data_dir: Path, node_id: str, segment_bytes: int = SEGMENT_BYTE
 
 
 def _lock(data_dir: Path) -> int:
-    # Imported here: the command line reads backups with this package on Windows, too.
+    # Imported lazily because Windows has no fcntl, and the CLI uses this package there to read backups.
     import fcntl
 
     if not data_dir.is_dir():
@@ -180,7 +180,10 @@ def _snapshot(path: Path) -> Snapshot | None:
 def _continue_snapshot(
     data_dir: Path, snapshot: Snapshot | None, segments: JournalSegments, entries: list[Entry]
 ) -> list[Entry]:
-    """The log's entries, after a check that the log continues the snapshot. Keeps entries after the snapshot."""
+    """Check that there is no gap between the snapshot and the log, and return the log's entries.
+
+    If the log does not contain the snapshot's last entry, reset the log to start at the snapshot.
+    """
     first, last = entries[0], entries[-1]
     path = data_dir / "snapshot"
     if snapshot is None:
@@ -192,7 +195,7 @@ def _continue_snapshot(
         raise StorageDamaged(path, f"it ends at entry {header.index}, and the log begins only at {first.index}")
     if header.index <= last.index and entries[header.index - first.index].term == header.term:
         return entries
-    # The node stopped after it had installed a leader's snapshot, and before it had restarted the log from there.
+    # The node stopped after installing a leader's snapshot, but before resetting its log.
     entries = [base_entry(header)]
     segments.restart(entries[0])
     return entries

@@ -1,7 +1,8 @@
-"""PySyncObj's `Transport` over `RaftLinks`: node ids instead of addresses, no pickle and no listener of its own.
+"""Implements PySyncObj's `Transport` on `RaftLinks`, with node ids for addresses and without pickle.
 
-A node keeps links to the other voters, and to its guests: nodes that send it messages but are not in its voter set.
-Guests are learners, or voters that this node's log does not have yet; their links are closed after a silence.
+It opens no listening socket. A node keeps links to the other voters and to its *guests*: nodes that send it messages
+but are not in its voter set. Guests are learners, or voters that are not in this node's log yet. A guest's link is
+closed after a period of silence.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from .links import RaftLinks
 from .relays import Relays
 
 _PROMISES = frozenset({"response_vote", "request_vote"})
-"""Messages that wait until the sender's term and vote are durable."""
+"""Message types that are held back until the sender's term and vote are durable."""
 
 
 class Consensus(Protocol):
-    """What the transport reads of the core that it serves."""
+    """The attributes of the Raft core that the transport reads."""
 
     node_id: str
     journal: Journal
@@ -38,7 +39,7 @@ class Consensus(Protocol):
 
 
 class LinkTransport(Transport):  # type: ignore[misc]
-    """PySyncObj makes it by `transportClass(syncObj, selfNode, otherNodes)`; see `transport_over`."""
+    """Manages a Raft node's links and routes its messages. PySyncObj creates it through `transport_over`."""
 
     def __init__(self, links: RaftLinks, raft: Consensus, others: set[Node]) -> None:
         super().__init__(raft, None, others)
@@ -46,7 +47,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         self._raft = raft
         self._voters: set[str] = set()
         self._guests: dict[str, float] = {}
-        """When each guest was heard last."""
+        """When each guest was last heard from."""
         self._learners: set[str] = set()
         self._up: set[str] = set()
         self._hints: set[str] = set()
@@ -75,13 +76,16 @@ class LinkTransport(Transport):  # type: ignore[misc]
             self._onNodeConnected(node)
 
     def dropNode(self, node: Node) -> None:
-        """Make a former voter a guest, so that it still hears of its removal."""
+        """Demote a removed voter's link to a guest link, so that the node still learns of its removal."""
         if node.id in self._voters:
             self._voters.discard(node.id)
             self._guests[node.id] = self._raft.clock()
 
     def send(self, node: Node, message: Message) -> bool:
-        """Send `message`, or hold it until what it promises is durable. False if it was dropped."""
+        """Send `message`, and return False if it was dropped.
+
+        Votes, vote requests and append acknowledgements are held until the state that they report is durable.
+        """
         message["from_term"] = term = self._raft.raftCurrentTerm
         kind = message["type"]
         if kind == "next_node_idx" and not self._voters <= self._up:
@@ -98,7 +102,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         return self._links.send(relay, envelope)
 
     def _promises_new_entries(self, message: Message) -> bool:
-        # Answers to heartbeats verify only durable entries, so a follower can send them during an fdatasync.
+        # Heartbeat responses cover only durable entries, so a follower can send them during an fdatasync.
         return bool(message["success"]) and message["next_node_idx"] - 1 > self._raft.journal.durable_index
 
     def _send_in_term(self, term: int, node: Node, message: Message) -> None:
@@ -110,10 +114,10 @@ class LinkTransport(Transport):  # type: ignore[misc]
         for node_id in (*self._voters, *self._guests, *self._hints):
             self._links.disconnect(node_id)
 
-    # Guests and hints.
+    # Links to non-voters: guests, and hints (nodes that may know the leader).
 
     def hear(self, node: Node) -> None:
-        """Note a message from `node`, and keep a link on which to answer it."""
+        """Record a message from `node`, and keep a link open for responding to it."""
         if node.id in self._voters:
             return
         if node.id not in self._guests:
@@ -137,7 +141,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         self._hints |= voters - {self._raft.node_id}
 
     def reachable(self) -> set[str]:
-        """Nodes with a working link or a route that may know the leader."""
+        """Return the voters and hinted nodes that are reachable, directly or through a relay."""
         return {node_id for node_id in self._voters | self._hints if self._reaches(node_id)}
 
     def expire_guests(self, now_s: float, silence_s: float) -> None:
@@ -150,7 +154,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
                 self._up.discard(node_id)
 
     def forget_learners(self) -> None:
-        """Stop replicating to learners, because this node does not lead: they will turn to the new leader."""
+        """Stop replicating to learners after losing leadership. They will register with the new leader."""
         for node_id in list(self._learners):
             self._forget_learner(node_id)
 
@@ -204,7 +208,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
 
 def transport_over(links: RaftLinks) -> Callable[[Any, Node, set[Node]], LinkTransport]:
-    """The `transportClass` for SyncObj: makes a `LinkTransport` that uses `links`."""
+    """Return a factory of `LinkTransport`s on `links`, to pass to SyncObj as `transportClass`."""
 
     def make(raft: Any, _self_node: Node, others: set[Node]) -> LinkTransport:
         return LinkTransport(links, raft, others)

@@ -1,4 +1,4 @@
-"""What other code can read of a node of the log."""
+"""Read-only status of a Raft node: leadership, indexes, connectivity and metrics."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NO_LEADERSHIP = Leadership(None, False, 0, "learner", ())
 
 
 class NodeView:
-    """The part of `RaftNode` that reads its state."""
+    """Base class of `RaftNode` with its read-only accessors."""
 
     node_id: str
     _config: RaftConfig
@@ -75,33 +75,33 @@ class NodeView:
 
     @property
     def last_leader_contact_s(self) -> float:
-        """Seconds since this node heard from the leader: 0 at the leader, and infinite while the node does not run."""
+        """Seconds since the last contact with the leader: 0 on the leader, infinite while the node is stopped."""
         if self._core is None:
             return float("inf")
         return 0.0 if self._core._isLeader() else self._core.contact_age_s
 
     @property
     def flush_s(self) -> float:
-        """How long this node's disk took for the last flush of the log, or has taken for the current one."""
+        """The duration of the last log flush, or of the current one if that is longer."""
         return 0.0 if self._core is None else self._core.durability.flush_s
 
     def find_relay(self, node_id: str) -> str | None:
-        """Return the voter through which this node reaches `node_id`; None if it has a link, or no route."""
+        """Return the voter that relays to `node_id`, or None if the link is direct or there is no route."""
         return None if self._core is None else self._core.transport.relays.by_target.get(node_id)
 
     def list_missing_voters(self) -> list[str]:
-        """Return the other voters to which this node has neither a link nor a route."""
+        """Return the other voters that this node cannot reach, either directly or through a relay."""
         core = self._core
         if core is None:
             return []
         return sorted(set(core.voter_history.latest) - core.transport.reachable() - {self.node_id})
 
     def list_broken_links(self) -> set[tuple[str, str]]:
-        """Return the pairs of responding nodes of which the first cannot connect to the second. Only at the leader."""
+        """Return the (source, target) pairs of responsive nodes that cannot connect. Known only on the leader."""
         return set() if self._core is None else self._core.list_broken_links()
 
     def responds(self, node_id: str) -> bool:
-        """Whether this node leads, and `node_id` responds to it, even if through a relay."""
+        """Return whether this node is the leader and `node_id` responds to it, directly or through a relay."""
         core = self._core
         return core is not None and core._isLeader() and (node_id == self.node_id or core.answers(Node(node_id)))
 
@@ -127,15 +127,14 @@ class NodeView:
         )
 
     def take_reversions(self) -> dict[str, str]:
-        """Return the nodes whose log went back to an earlier state since the last call, each with the evidence."""
+        """Return and clear the nodes whose log was found to have reverted to an earlier state, with the evidence."""
         if self._core is None:
             return {}
         found, self._core.reversions = self._core.reversions, {}
         return found
 
     def caught_up(self, node_id: str) -> bool:
-        """Whether `node_id` answers this leader and has nearly all committed entries. False if this node does not
-        lead."""
+        """Return whether `node_id` is responsive and has nearly all committed entries. False on a non-leader."""
         core = self._core
         if core is None or not core._isLeader():
             return False
@@ -143,7 +142,7 @@ class NodeView:
             return True
         node = Node(node_id)
         if not core.answers(node):
-            # A voter that does not answer could cost the cluster its quorum.
+            # Promoting an unresponsive node to voter could cost the cluster its quorum.
             return False
         match_index = core._SyncObj__raftMatchIndex.get(node, 0)
         return match_index > 0 and match_index + self._config.caught_up_entries >= core.raftCommitIndex

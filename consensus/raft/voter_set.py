@@ -1,9 +1,9 @@
-"""The voter set at each index of the log, derived from the log alone.
+"""Raft membership: the voter set at each log index, derived from the log alone.
 
-PySyncObj keeps one set beside the log, and changes it back when it cuts the log. The founding members are not in its
-log, so a node that joins by a seed address gets a wrong set. Here each membership entry contains the whole resulting
-set, so one entry is enough to correct a node (Ongaro's dissertation, section 4.1: a server uses the latest set in its
-log).
+PySyncObj keeps one set beside the log, and reverts it when the log is truncated. The bootstrap members are not in its
+log, so a node that joins through a seed address gets a wrong set. Here each membership entry contains the whole
+resulting set, so one entry is enough to correct a node (Ongaro's dissertation, section 4.1: a server uses the latest
+set in its log).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class VoterChange(msgspec.Struct, frozen=True, array_like=True):
 
 
 def change_voters(voters: VoterSet, kind: Literal["add", "rem"], node_id: str) -> VoterChange | None:
-    """The change that adds or removes `node_id`; None if it would change nothing or remove the last voter."""
+    """Return the change that adds or removes `node_id`, or None if it is a no-op or removes the last voter."""
     if (node_id in voters) == (kind == "add"):
         return None
     after = (*voters, node_id) if kind == "add" else tuple(v for v in voters if v != node_id)
@@ -40,12 +40,12 @@ def change_voters(voters: VoterSet, kind: Literal["add", "rem"], node_id: str) -
 
 
 def encode_change(change: VoterChange) -> bytes:
-    """The log command of a membership change."""
+    """Encode a membership change as a log command."""
     return MEMBERSHIP + msgspec.msgpack.encode(change)
 
 
 def decode_change(command: bytes) -> VoterChange | None:
-    """The change in a log command; None if the entry is of another kind."""
+    """Decode a membership change from a log command, or return None for other kinds of entry."""
     if command[:1] != MEMBERSHIP:
         return None
     return msgspec.msgpack.decode(command[1:], type=VoterChange)
@@ -64,34 +64,34 @@ class VoterHistory:
 
     @property
     def latest_index(self) -> int:
-        """Index of the entry that made `latest`."""
+        """The index of the entry that established `latest`."""
         return self._steps[-1][0]
 
     def at(self, index: int) -> VoterSet:
-        """The set after the entry `index`."""
+        """Return the voter set in force after entry `index`."""
         return next((voters for since, voters in reversed(self._steps) if since <= index), self._steps[0][1])
 
     def append(self, index: int, voters: Sequence[str]) -> None:
         self._steps.append((index, tuple(sorted(voters))))
 
     def cut(self, last_index: int) -> None:
-        """Forget the sets after `last_index`, where the log now ends."""
+        """Drop the voter sets after `last_index`, because the log was truncated there."""
         self._steps[1:] = [step for step in self._steps[1:] if step[0] <= last_index]
 
     def compact(self, index: int) -> None:
-        """Forget the sets before `index`, where the log now begins."""
+        """Drop the voter sets before `index`, because the log was compacted up to there."""
         base = (index, self.at(index))
         self._steps = [base, *(step for step in self._steps if step[0] > index)]
 
     def restart(self, index: int, voters: Sequence[str]) -> None:
-        """Begin with the voter set of an installed snapshot."""
+        """Reset the history to the voter set of an installed snapshot."""
         self._steps = [(index, tuple(sorted(voters)))]
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """The owner of a data directory, and the newest voter set that is known to be committed.
+    """The node that owns a data directory, and the newest voter set known to be committed.
 
-    `index` is that of the set's entry. Older sets are ignored while the log is replayed after a start.
+    `index` is the log index of that set's entry. Older sets are ignored while the log is replayed at startup.
     """
 
     node_id: str
@@ -100,12 +100,12 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 def save_identity(path: Path, identity: Identity) -> None:
-    """Write the file durably; blocks."""
+    """Durably write the identity file. Blocks."""
     write_sealed(path, _MAGIC, [msgspec.msgpack.encode(identity)])
 
 
 def load_identity(path: Path) -> Identity:
-    """Read the file; blocks. Raises FileNotFoundError or StorageDamaged."""
+    """Read the identity file. Blocks, and raises `FileNotFoundError` or `StorageDamaged`."""
     try:
         return msgspec.msgpack.decode(read_sealed(path, _MAGIC), type=Identity)
     except msgspec.DecodeError as error:

@@ -1,8 +1,10 @@
-"""The file with the term and the vote. Both are durable before any message that depends on them (Raft paper, figure 2).
+"""Persists Raft's current term and vote in the `votes` file.
 
-The file also has the number of the log's newest segment, which is durable before any entry in that segment is
-acknowledged. Without it, a start could not detect that this segment is lost together with the log's mark, or that the
-log was replaced by an older copy.
+Both are durable before any message that depends on them is sent (Raft paper, figure 2).
+
+The file also records the number of the newest log segment, before any entry in that segment is acknowledged. This lets
+startup detect that the segment was lost together with the log's high-water mark file, or that the log was replaced by
+an older copy.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ class Votes(msgspec.Struct, frozen=True):
 
 
 class _Content(msgspec.Struct, frozen=True, array_like=True):
-    """The file's content. Earlier versions wrote no segment, and ignore it."""
+    """The on-disk format. Earlier versions neither write nor read `segment`."""
 
     term: int = 0
     voted_for: str | None = None
@@ -33,7 +35,7 @@ class _Content(msgspec.Struct, frozen=True, array_like=True):
 
 
 class VoteFile:
-    """The file and its current content. The methods block for a few fsyncs, so call them in one worker thread."""
+    """The votes file and its cached content. Methods block on fsync, so call them from one worker thread."""
 
     def __init__(self, path: Path, votes: Votes, segment: int) -> None:
         self._path = path
@@ -46,7 +48,7 @@ class VoteFile:
         self.votes = votes
 
     def keep_segment(self, number: int) -> None:
-        """Write the number of the newest segment durably. Raises as `keep`."""
+        """Durably write the newest segment's number. After an `OSError` the file keeps its old content."""
         self._save(self.votes, number)
         self.segment = number
 
@@ -56,15 +58,17 @@ class VoteFile:
 
 
 def save_votes(path: Path, votes: Votes) -> None:
-    """Create the file durably; blocks."""
+    """Durably create the votes file. Blocks."""
     VoteFile(path, votes, 0).keep(votes)
 
 
 def load_votes(path: Path) -> VoteFile:
-    """Read the file; blocks. A missing file counts as damage, because without it the node could vote twice in a term.
+    """Read the votes file. Blocks.
+
+    A missing file counts as corruption, because the node could then vote twice in one term.
 
     Raises:
-        StorageDamaged: the file is missing or damaged.
+        StorageDamaged: the file is missing or corrupt.
     """
     try:
         content = msgspec.msgpack.decode(read_sealed(path, _MAGIC), type=_Content)

@@ -1,4 +1,4 @@
-"""Primitives with which tasks wait for the results of ticks, without polling."""
+"""Synchronisation primitives that let tasks wait for Raft progress without polling."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 
 
 class Threshold:
-    """A growing number. Tasks wait until it reaches a value."""
+    """An increasing counter on which tasks can wait for a target value."""
 
     def __init__(self) -> None:
         self.value = 0
@@ -19,7 +19,7 @@ class Threshold:
         self._order = itertools.count()
 
     def advance(self, value: int) -> None:
-        """Set the number to `value`, and wake the tasks that wait for at most that."""
+        """Set the counter, and wake the tasks whose target it has reached."""
         self.value = value
         while self._waiting and self._waiting[0][0] <= value:
             heapq.heappop(self._waiting)[2].set()
@@ -35,7 +35,7 @@ class Threshold:
 
 
 class Alarm:
-    """Lets one task sleep until another one rings, or until a deadline that others can bring forward."""
+    """An interruptible sleep for one task: other code can end it or bring its deadline forward."""
 
     def __init__(self) -> None:
         self._rung = trio.Event()
@@ -46,7 +46,7 @@ class Alarm:
         self._rung.set()
 
     def ring_by(self, deadline_s: float) -> None:
-        """End the current sleep at `deadline_s` at the latest, by trio's clock."""
+        """End the current sleep no later than `deadline_s`, on trio's clock."""
         if deadline_s < self._scope.deadline:
             self._scope.deadline = deadline_s
 
@@ -58,14 +58,14 @@ class Alarm:
 
 
 class Deadlines:
-    """Events with deadlines. Most of them are set by other code before their deadline."""
+    """A heap of timeouts, each of which sets an event. Most events are set elsewhere before they time out."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[float, int, trio.Event]] = []
         self._order = itertools.count()
 
     def add(self, deadline_s: float, over: trio.Event) -> None:
-        """Let `expire` set the event `over` at `deadline_s`, by trio's clock."""
+        """Register the event `over` to be set by `expire` at `deadline_s`, on trio's clock."""
         while self._waiting and self._waiting[0][2].is_set():
             heapq.heappop(self._waiting)
         heapq.heappush(self._waiting, (deadline_s, next(self._order), over))
@@ -79,7 +79,7 @@ class Deadlines:
 
 
 class Waiters:
-    """Tasks that wait for conditions, which are checked after every tick."""
+    """Tasks waiting for predicates, which are re-evaluated after every Raft tick."""
 
     def __init__(self) -> None:
         self._waiting: dict[trio.Event, Callable[[], bool]] = {}

@@ -1,4 +1,7 @@
-"""Proposes the commands that the daemon makes by itself. No user waits for them, so failures are logged, not raised."""
+"""Helpers for proposing the daemon's own background commands to Raft.
+
+No user is waiting for these commands, so failures are logged instead of raised.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +19,15 @@ from consensus.replica.proposer import Proposer
 log = structlog.get_logger()
 
 RETRY_S = 1.0
-"""The pause between attempts. Each of them has already waited some seconds for a leader."""
+"""Delay between retries. Each attempt has already waited several seconds for a leader."""
 
 
 class Attempt(Struct, frozen=True):
     """The result of one proposal.
 
     Attributes:
-        outcome: the cluster's answer; None if none came. The command may then be applied later, or never.
-        problem: why the command was refused or not answered, for people; "" if it was accepted.
+        outcome: the command's outcome, or None if no response came. The command may then be applied later, or never.
+        problem: a human-readable reason why the command was refused or got no response; "" if it was accepted.
     """
 
     outcome: AnyOutcome | None
@@ -45,7 +48,7 @@ class Attempt(Struct, frozen=True):
 
 
 async def try_command(proposer: Proposer, command: AnyCommand) -> Attempt:
-    """Propose a command once."""
+    """Propose a command once, and return the result instead of raising consensus errors."""
     try:
         outcome = (await proposer.propose(command)).outcome
     except ConsensusError as error:
@@ -60,7 +63,8 @@ async def try_command(proposer: Proposer, command: AnyCommand) -> Attempt:
 async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bool:
     """Propose commands in order, and return whether all were accepted.
 
-    A refusal stops no other command. After a missing answer the rest is left out: each would wait for a leader again.
+    A refused command does not stop the others. If a command gets no response, the rest are skipped, because each would
+    wait for a leader again.
     """
     are_accepted = True
     for command in commands:
@@ -72,7 +76,7 @@ async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bo
 
 
 async def insist(proposer: Proposer, command: AnyCommand) -> AnyOutcome:
-    """Propose a command until the cluster answers, and return the answer. Applying it twice must do no harm."""
+    """Retry a command until it is committed, and return its outcome. The command must be idempotent."""
     while (outcome := (await try_command(proposer, command)).outcome) is None:  # noqa: ASYNC110
         await trio.sleep(RETRY_S)
     return outcome

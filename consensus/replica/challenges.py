@@ -1,4 +1,4 @@
-"""What the cluster answers to ACME servers before they issue a certificate, from this node's replica."""
+"""Serves ACME HTTP-01 challenge responses for certificate orders from this node's replicated state."""
 
 from __future__ import annotations
 
@@ -13,12 +13,15 @@ from consensus.store.persistent_map import Map
 PREFIX = "/.well-known/acme-challenge/"
 WAIT_S = 5.0
 MOST_WAITING = 200
-"""Anybody may ask. Further requests for unknown tokens are answered at once."""
+"""Maximum number of requests waiting for an unknown token, since the endpoint is unauthenticated.
+
+Further requests for unknown tokens fail immediately.
+"""
 _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
 
 class Challenges:
-    """A node that does not have an answer yet waits for it, because the order may be a moment old."""
+    """Looks up challenge responses, waiting briefly for unknown tokens in case the order is still replicating."""
 
     def __init__(self, fsm: StateMachine) -> None:
         self._fsm = fsm
@@ -27,7 +30,7 @@ class Challenges:
         self._waiting = 0
 
     async def find_response(self, path: str) -> str | None:
-        """Return the answer to a request for `path`, which begins with PREFIX. None: no order has this token."""
+        """Return the challenge response for `path`, which starts with `PREFIX`, or None for an unknown token."""
         token = path.removeprefix(PREFIX)
         if not _TOKEN.fullmatch(token):
             return None
@@ -44,7 +47,7 @@ class Challenges:
         return found
 
     def _map_responses(self) -> dict[str, str]:
-        """Return the answers of all orders under way, by token."""
+        """Return the challenge responses of all pending certificate orders, by token."""
         certificates = self._fsm.state.certificates
         if certificates is not self._certificates:
             orders = (row.order for row in certificates.values() if row.order is not None)

@@ -1,6 +1,6 @@
-"""Removes one row from a state outside the log, for a row that ends every daemon.
+"""Offline repair: removes a row that crashes every daemon from the cluster state, bypassing the Raft log.
 
-The result depends only on the state, so all nodes that drop the row at the same index have equal replicas.
+The result depends only on the state, so nodes that remove the row at the same log index end up with identical replicas.
 """
 
 from __future__ import annotations
@@ -32,17 +32,17 @@ _PLAIN = (
     *("api_keys", "groups", "join_tokens"),
 )
 DROPPABLE = tuple(sorted((*_WITH_DEPENDENTS, *_PLAIN)))
-"""The tables whose rows can be dropped. Rows of the others stand for data or machines, or other rows need them."""
+"""The tables whose rows may be removed. Rows of other tables represent data or machines, or are depended on."""
 
 
 def find_key(image: Image, table: str, name: str) -> str | None:
-    """Return the key of the row `name` in one of DROPPABLE, or None. A bare name may be of the default namespace."""
+    """Return the key of the row `name` in a `DROPPABLE` table, or None. Also tries the default namespace."""
     rows = getattr(image.state, table)
     return next((key for key in (name, qualified(DEFAULT, name)) if key in rows), None)
 
 
 def remove_row(image: Image, table: str, key: str) -> Image:
-    """Return `image` without the row. An app or a job is deleted as by its command, with its containers.
+    """Return a copy of `image` without the row. Removing an app or a job also deletes its containers.
 
     Raises:
         ValueError: rows of `table` cannot be dropped, or it has no row `key`.
@@ -54,7 +54,7 @@ def remove_row(image: Image, table: str, key: str) -> Image:
     if key not in rows:
         known = ", ".join(sorted(rows)[:_KEYS_SHOWN]) + (", …" if len(rows) > _KEYS_SHOWN else "")
         raise ValueError(f"the table {table} has no row {key!r}; it has {known or 'no rows'}")
-    # The time of a recent entry, because the nodes' clocks differ.
+    # Use the time of a recent entry, because the result must not depend on the local clock.
     time_s = max((session.last_used_s for session in image.sessions), default=0.0)
     draft = Draft(image.state, index=image.index, time_s=time_s, command_id=CommandId(f"dropped-{table}-{key}", 1))
     if table in _WITH_DEPENDENTS:

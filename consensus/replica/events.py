@@ -1,7 +1,7 @@
-"""The last 10,000 events. They are the same on every node, so a client can continue at another node.
+"""The history of the last 10,000 cluster events.
 
-A reader only keeps its position, and delays no other. If it falls too far behind, it gets a Gap instead of the
-forgotten events.
+It is identical on every node, so a client can resume reading on another node. Each reader holds only a position, so a
+slow reader delays nobody. A reader that falls too far behind gets a `Gap` in place of the discarded events.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ REMEMBERED = 10_000
 
 
 class Gap(Struct, frozen=True):
-    """The events after `after`, up to and including `until`, are forgotten."""
+    """Marks that the events after `after`, up to and including `until`, have been discarded."""
 
     after: EventPosition
     until: EventPosition
 
 
 class History(Struct, frozen=True):
-    """The remembered events in order, and the position of the latest forgotten one; None if no event is forgotten."""
+    """A snapshot of the event log: the retained events, and the position of the last discarded one, if any."""
 
     events: tuple[Event, ...] = ()
     forgotten: EventPosition | None = None
@@ -45,8 +45,8 @@ class EventLog:
 
     def append(self, events: Sequence[Event]) -> None:
         self._events += events
-        # Forget events in blocks, so that appending is cheap. The blocks are small, because freeing 10,000 events
-        # blocks the event loop for 20 ms. `freeze` removes the excess.
+        # Discard events in blocks, so that appending is cheap. The blocks are small, because freeing 10,000 events
+        # blocks the event loop for 20 ms. `freeze` trims the excess.
         if len(self._events) > self._remembered + self._remembered // 10:
             self._forget(len(self._events) - self._remembered)
 
@@ -68,11 +68,11 @@ class EventLog:
 
     @property
     def before_oldest(self) -> EventPosition:
-        """The position after which all events are remembered."""
+        """The position just before the oldest retained event."""
         return self._forgotten or EventPosition(0, 0)
 
     def read_after(self, position: EventPosition, *, most: int = 500) -> list[Event] | Gap:
-        """Return up to `most` events after `position`, or a Gap if some of these are forgotten."""
+        """Return up to `most` events after `position`, or a `Gap` if the next events were already discarded."""
         if self._forgotten is not None and position < self._forgotten:
             return Gap(position, self._forgotten)
         start = bisect_right(self._events, position, key=lambda event: event.position)

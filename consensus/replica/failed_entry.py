@@ -1,4 +1,4 @@
-"""Describes a log entry that the state machine cannot apply, without the values in it, which may be secrets."""
+"""Describes a Raft entry that the state machine failed to apply, omitting values that may be secret."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _NAME_LENGTH = 100
 
 
 class FailedEntry(Struct, frozen=True, kw_only=True):
-    """An entry whose application raised an error.
+    """A log entry that raised an error when it was applied.
 
     Attributes:
-        command_id: None if not even that can be decoded.
-        command: the command's type, with the name of its object and the user who gave it, as far as it has them.
-        error: the error's type and the place in the program that raised it.
-        is_newer: whether a newer version wrote the entry. Then the node needs an upgrade, and the entry is sound.
+        command_id: the command's id, or None if even that cannot be decoded.
+        command: the command's type, with the name of its object and the user who issued it, where available.
+        error: the error's type and the source location that raised it.
+        is_newer: whether a newer version wrote the entry. If so, the entry is valid and this node needs an upgrade.
     """
 
     index: int
@@ -40,16 +40,16 @@ class _Tag(Struct, frozen=True):
 
 
 class _Head(Struct, frozen=True):
-    """What can be read of an entry whose command has a value that its type does not allow."""
+    """The id and command type of an entry, which can be decoded even if the command's fields are invalid."""
 
     id: CommandId
     command: _Tag
 
 
 def describe_failure(index: int, entry: Entry | bytes, error: Exception) -> FailedEntry:
-    """Describe the failure of the entry at `index`. `entry` is its encoding if it could not be decoded."""
+    """Describe the failure of the entry at `index`. Pass the raw bytes as `entry` if decoding failed."""
     if isinstance(entry, bytes) and isinstance(error, msgspec.DecodeError):
-        # These messages name types and fields, and of values only tags and those of enums.
+        # Safe to show: msgspec's messages contain type and field names, but no values except tags and enums.
         reason = str(error)
     else:
         place = traceback.extract_tb(error.__traceback__)[-1]

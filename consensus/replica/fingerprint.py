@@ -1,9 +1,12 @@
-"""A replica's fingerprint. It is equal on two nodes if both applied the same entries with the same effect.
+"""The replica fingerprint: an incremental hash of the cluster state that detects diverged nodes.
 
-The cost depends on how many rows an entry wrote, not on the size of the state. The first part is a sum of the hashes of
-all rows, in which a written row's new hash replaces the old one (MSet-Add-Hash: Clarke et al., "Incremental Multiset
-Hash Functions", 2003). The second part is a hash chain over each entry's bytes, its answer and the sum after it, so a
-single difference is visible for ever. The sum is checked against the rows whenever a snapshot is written or read.
+Two nodes have the same fingerprint if they applied the same entries with the same effects. Updating it costs time in
+proportion to the rows that an entry wrote, not to the size of the state.
+
+The first part is the sum of the hashes of all rows, in which a written row's new hash replaces its old one
+(MSet-Add-Hash: Clarke et al., "Incremental Multiset Hash Functions", 2003). The second part is a hash chain over each
+entry's bytes, its outcome and the resulting sum, so a single difference stays visible forever. The sum is verified
+against the rows whenever a snapshot is written or read.
 """
 
 from __future__ import annotations
@@ -24,14 +27,16 @@ _MODULUS = 1 << (8 * HASH_BYTES)
 
 
 class Fingerprint(Struct, frozen=True):
-    """`rows` is the sum of the hashes of all rows, and `chain` the hash chain over all entries."""
+    """A state hash: `rows` is the sum of all row hashes, and `chain` is the hash chain over all entries."""
 
     rows: int = 0
     chain: bytes = b""
 
     def advance(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
-        """Return the fingerprint after the entry `data` was applied with `outcome`, which is None for a part but the
-        last."""
+        """Return the fingerprint after the entry `data` was applied with `outcome`.
+
+        If a command is split over several entries, `outcome` is None for all but the last.
+        """
         link = (self.chain, index, outcome, rows.to_bytes(HASH_BYTES, "little"))
         chain = hashlib.blake2b(encode_stored(link), digest_size=HASH_BYTES)
         chain.update(data)
@@ -39,9 +44,9 @@ class Fingerprint(Struct, frozen=True):
 
 
 def encode_row(table: str, key: Any, row: Struct) -> bytes:
-    """Return the encoding of a row in snapshots.
+    """Encode a row as it is stored in snapshots.
 
-    That of a spec includes its key, because the spec has no app and revision.
+    Rows of the `specs` table include their key, because an app spec does not contain its app and revision.
     """
     return encode_stored((*key, row) if table == "specs" else row)
 
@@ -54,17 +59,17 @@ def hash_row(table: str, encoded: bytes | memoryview) -> int:
 
 @cache
 def _make_hasher(table: str) -> hashlib.blake2b:
-    """Return a table's hash without data. Copying it takes a fraction of the time of setting one up."""
+    """Return a cached empty hasher for a table. Copying it is much faster than creating a new one."""
     return hashlib.blake2b(digest_size=HASH_BYTES, person=table.encode())
 
 
 def add(rows: int, row: int) -> int:
-    """Return the sum with one more row's hash."""
+    """Add one row's hash to the sum."""
     return (rows + row) % _MODULUS
 
 
 def update_row_sum(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
-    """Return the sum of the state `after`. `rows` is that of `before`, and only the rows `written` can differ."""
+    """Return the row hash sum of `after`, given the sum `rows` of `before` and the keys of the `written` rows."""
     for table, key in written:
         old, new = find_row(before, table, key), find_row(after, table, key)
         if old is new:
@@ -77,7 +82,10 @@ def update_row_sum(rows: int, before: State, after: State, written: Iterable[tup
 
 
 def sum_rows(state: State, tables: Iterable[str]) -> int:
-    """Return the sum over all rows of `tables`. This is slow, and only for a state that was not made by entries."""
+    """Compute the hash sum of all rows in `tables` from scratch.
+
+    This is slow, and meant only for a state that was not built by applying entries.
+    """
     cluster = [] if state.cluster is None else [encode_row("cluster", "", state.cluster)]
     total = sum(hash_row("cluster", row) for row in cluster)
     for table in tables:

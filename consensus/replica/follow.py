@@ -1,4 +1,4 @@
-"""Streams of events: first the remembered ones, and then new ones, without a gap or a repetition in between."""
+"""Resumable streams of cluster events: past events, then live ones, without gaps or duplicates between."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ def format_event_id(fsm: StateMachine, position: EventPosition) -> str:
 
 
 def resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
-    """Return the position after the event id `since`; without one, that of the latest event.
+    """Return the position at which to resume after the event id `since`, or the latest position if it is None.
 
-    An id of another epoch belongs to another history. The stream then begins with all remembered events, after a Gap if
-    some are forgotten.
+    An id from another cluster epoch belongs to a different history. The stream then starts with all retained events,
+    preceded by a `Gap` if older ones were discarded.
 
     Raises:
         ValueError: `since` is not an event id.
@@ -33,7 +33,7 @@ def resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
 
 
 async def follow(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | Gap]:
-    """Yield all events after `position`, without an end. A Gap replaces forgotten ones.
+    """Yield all events after `position`, forever. A `Gap` stands in for events that were already discarded.
 
     Close the stream after use, with `contextlib.aclosing`.
     """

@@ -1,7 +1,7 @@
-"""Proposes commands at any node.
+"""Proposes commands to the Raft leader from any node, with retries and exactly-once semantics.
 
-A proposal returns once this node's own replica has applied the command, so a client reads its own writes at the node
-that it wrote to. All attempts have the same command id, so they can be repeated safely.
+A proposal returns once this node's own replica has applied the command, so a client reads its own writes on the node
+that it wrote to. All attempts carry the same command id, so retrying is safe.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ log = structlog.get_logger()
 MAX_OUTSTANDING = 1024
 RETRY_PAUSE_S = 0.05
 _VOID = Origin(user_id="", address="", action="", premises=(Guard("apps", "", "void"),))
-"""Its premise never holds, so its entry changes nothing and gets `OVERTAKEN`."""
+"""An origin whose precondition always fails, so that its entry changes nothing and gets `OVERTAKEN`."""
 
 
 class Committed(Struct, frozen=True):
-    """The answer to a command, and the log index at which it was applied.
+    """The outcome of a command, and the log index at which it was applied.
 
-    A Refusal is in the log too, except for a command that needs a higher feature level or could not be decoded: that
-    is not proposed at all.
+    Refused commands are in the log too, except for a command that needs a higher feature level or could not be decoded:
+    that is not proposed at all.
 
-    `state` is the state right after the entry. Only the commands of users get it, because a long-lived task would keep
-    it in memory.
+    `state` is the state right after the entry. It is set only for users' commands, because a long-lived background task
+    would pin it in memory.
     """
 
     index: int
@@ -49,7 +49,7 @@ class Committed(Struct, frozen=True):
 
 
 class Proposer(Protocol):
-    """Changes the replicated state. The API, the orchestrator and the agent use it."""
+    """The interface through which the API, the orchestrator and the agent change the replicated state."""
 
     async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0) -> Committed:
         """Propose `command`, and return once this node has applied it.
@@ -62,10 +62,11 @@ class Proposer(Protocol):
 
 
 class UserProposer(Protocol):
-    """As Proposer, for the commands of users. `origin` names the user and the request.
+    """A `Proposer` for commands issued by users. `origin` identifies the user and the request.
 
-    With `still_leads`, the command is only appended to this node's own log, and only if that function returns True. If
-    that entry does not commit, the outcome is `OVERTAKEN`. This needs feature level 8.
+    If `still_leads` is given, the command is never forwarded: it is appended to this node's own log, and only if that
+    function returns True. If the entry does not commit, the outcome is the `OVERTAKEN` refusal. This needs feature
+    level 8.
     """
 
     async def propose(
@@ -79,7 +80,7 @@ class UserProposer(Protocol):
 
 
 class NotAccepted(Exception):
-    """An attempt failed. If `ambiguous`, the command may still be applied later."""
+    """One attempt to submit a command failed. If `ambiguous`, the command may still be applied later."""
 
     def __init__(self, message: str, *, ambiguous: bool, storage_full: bool = False) -> None:
         super().__init__(message)
@@ -88,12 +89,14 @@ class NotAccepted(Exception):
 
 
 Submit = Callable[[list[bytes], float], Awaitable[None]]
-"""Sends the encoded log entries to the leader, with a timeout in seconds, and returns once they are committed. Raises
-NotAccepted."""
+"""Sends encoded log entries to the leader, with a timeout in seconds, and waits until they are committed.
+
+Raises `NotAccepted`.
+"""
 
 
 def _encode(entry: Entry) -> list[bytes] | Refusal:
-    """Return the log entries, or the refusal of a command that no node could decode."""
+    """Encode a command as log entries, or return a refusal if the encoding would not be decodable."""
     try:
         return encode_checked(entry)
     except ValueError as error:
@@ -106,19 +109,19 @@ class _Waiter:
     def __init__(self, *, wants_state: bool) -> None:
         self.wants_state = wants_state
         self.answered: trio.Event | None = None
-        """Made only for a wait. At the leader, the answer is there when the attempt ends."""
+        """Created only when needed: on the leader, the outcome is already there when the attempt returns."""
         self.answer: Committed | None = None
 
 
 class ClusterProposer:
-    """Repeats `submit` until this node's replica has the answer, or until the timeout.
+    """A `Proposer` that retries `submit` until the local replica has applied the command, or time runs out.
 
     Args:
-        fsm: this node's replica, from which the answers come.
+        fsm: this node's replica, which reports the outcomes.
         submit: makes one attempt, at the current leader.
-        submit_here: as `submit`, but never forwards. It must queue the entry without yielding.
+        submit_here: like `submit`, but never forwards. It must queue the entry without yielding.
         session: an id that is unique to each run of the daemon.
-        leader_wait_s: how long to wait for a leader before raising Unavailable.
+        leader_wait_s: how long to wait for a leader before raising `Unavailable`.
     """
 
     def __init__(
@@ -137,7 +140,7 @@ class ClusterProposer:
         self._leader_wait_s = leader_wait_s
         self._last_number = 0
         self._waiters: dict[int, _Waiter] = {}
-        """By number, in ascending order."""
+        """Pending proposals by command number, in ascending order."""
         self._slots = trio.Semaphore(MAX_OUTSTANDING)
         fsm.on_answer(self._on_answer)
 
@@ -161,7 +164,7 @@ class ClusterProposer:
         level, agreed = compute_level(command, origin), self._fsm.state.feature_level
         if level > agreed:
             return Committed(self._fsm.index, refuse_level(agreed, level))
-        # Not `async with`, which costs a turn of the event loop even if a slot is free.
+        # Avoid `async with`, which costs an event loop iteration even if a slot is free.
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._slots.value:
             self._slots.acquire_nowait()
@@ -193,7 +196,7 @@ class ClusterProposer:
     async def _try_as_leader(
         self, waiter: _Waiter, entry: Entry, pieces: list[bytes], timeout_s: float, still_leads: Callable[[], bool]
     ) -> Committed:
-        # The term could change between two pieces.
+        # Multi-entry commands are rejected, because the term could change between two of their entries.
         if self._submit_here is None or len(pieces) > 1 or not still_leads():
             return Committed(self._fsm.index, OVERTAKEN)
         start_s = trio.current_time()
@@ -204,14 +207,18 @@ class ClusterProposer:
                 return Committed(self._fsm.index, OVERTAKEN)
         if waiter.answer is not None:
             return waiter.answer
-        # The next leader gets a void entry with the same id. The first of the two in the log decides the outcome.
+        # Resolve the unknown outcome by proposing a no-op with the same id to the next leader. Whichever of the two
+        # entries comes first in the log decides the outcome.
         void = replace(entry, command=Batch(commands=[]), origin=_VOID, level=PREMISES)
         return await self._try_until_answered(waiter, encode_checked(void), timeout_s, sent_at_s=start_s)
 
     async def _try_until_answered(
         self, waiter: _Waiter, pieces: list[bytes], timeout_s: float, *, sent_at_s: float | None = None
     ) -> Committed:
-        """Submit until there is an outcome. `sent_at_s`: when an attempt with an unknown outcome began, if any."""
+        """Retry the submission until the command has an outcome.
+
+        `sent_at_s` is the start time of an earlier attempt whose outcome is unknown, if there was one.
+        """
         start_s = trio.current_time() if sent_at_s is None else sent_at_s
         deadline_s = start_s + timeout_s
         ambiguous, problem, storage_full = sent_at_s is not None, "no answer", False
@@ -240,9 +247,9 @@ class ClusterProposer:
 
 
 class LocalProposer:
-    """Applies commands directly to one state machine, without a cluster, for tests.
+    """A `Proposer` for tests that applies commands directly to one state machine, without Raft.
 
-    Ids of tasks are made from `session`: clusters whose containers are on one engine need different ones.
+    Task ids are derived from `session`, so test clusters that share a container engine need different sessions.
     """
 
     def __init__(self, fsm: StateMachine, *, now_s: Callable[[], float], session: str = "local") -> None:

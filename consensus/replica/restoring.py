@@ -1,4 +1,4 @@
-"""Turns the state of a backup into the first state of a new cluster."""
+"""Disaster recovery: converts the cluster state in a backup into the initial state of a new cluster."""
 
 from __future__ import annotations
 
@@ -42,22 +42,23 @@ RENEWED = (
     *("token_key_sealed", "previous_token_key_sealed", "previous_token_key_until_s", "token_key_since_s"),
     *("join_secret_hash", "join_secret_sealed", "rehearsal"),
 )
-"""The fields of the cluster's row that are the new cluster's own. All others are settings, and come from the backup."""
+"""The fields of the `Cluster` row that come from the new cluster. The rest are settings from the backup."""
 
 
 def restore_image(
     image: Image, cluster: Cluster, *, admin: User | None, time_s: float, prepare: Callable[[Draft], None] | None = None
 ) -> Image:
-    """Return the state of `image` as that of the new cluster `cluster`, at the next index.
+    """Return the backup snapshot `image`, converted to the state of the new `cluster` at the next log index.
 
-    The old nodes are removed, and their tasks wait for new nodes under new task ids. The old cluster's sessions and
-    events are dropped: event ids contain the cluster's epoch, which is a new one. So are its join tokens and the
-    certificates that it signed, which belong to the old CA. Images stay listed, without nodes that hold them. `admin`
-    replaces the user of the same id, if it is given, and that user's API keys and second factor are removed.
-    `prepare` makes further changes at the end.
+    The old nodes are removed, and their tasks wait for new nodes under new task ids. Proposer sessions and events are
+    dropped, because event ids contain the cluster's epoch, which changes. Join tokens and the certificates signed by
+    the old CA are dropped too. Container images stay listed, but no node holds them.
+
+    If `admin` is given, it replaces the user with the same id, whose API keys and two-factor authentication are
+    removed. `prepare` can make further changes at the end.
 
     Raises:
-        ValueError: the backup's cluster was not founded yet.
+        ValueError: the backup's cluster had not been bootstrapped yet.
     """
     before = image.state.cluster
     if before is None:
@@ -67,7 +68,8 @@ def restore_image(
     index = image.index + 1
     draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(f"restored-{cluster.epoch}", 1))
     if before.feature_level < STACK_STATES <= cluster.feature_level:
-        # No entry raises the level. The derivation reads the tasks and restores that are dropped below.
+        # No log entry raises the feature level here, so run its migration directly. It must run first, because it reads
+        # the tasks and restores that are dropped below.
         draft.put_cluster(replace(before, feature_level=cluster.feature_level))
         derive_stack_states(draft)
     for node_id in sorted(image.state.nodes):
@@ -80,13 +82,13 @@ def restore_image(
     for certificate in image.state.certificates.values():
         if certificate.source == "cluster":
             draft.put(replace(certificate, issued=None, failure=None))
-    # A new node may get the name of an old one, and would count as a holder.
+    # A new node may get the name of an old one, and would then count as holding that node's images.
     for held in image.state.cluster_images.values():
         draft.put(replace(held, versions=[replace(version, holders=[]) for version in held.versions]))
-    # It would also inherit what the old one observed of domains.
+    # Such a node would also inherit the old node's health checks of domains.
     for domain in image.state.domain_health:
         draft.delete(DomainHealth, domain)
-    # Only the old node could have ended these, and until then no container would mount the volume.
+    # Only the old node could finish these operations, and until then no container could mount the volume.
     for volume in image.state.volume_adoptions:
         draft.delete(VolumeAdoption, volume)
     for task_id in image.state.data_transfers:
@@ -96,7 +98,7 @@ def restore_image(
     volume_group.forget_cluster(draft)
     restore.forget_cluster(draft)
     backup_policy.forget_cluster(draft)
-    # New nodes may get the names of the old ones, and nobody has ordered their reboot.
+    # Cancel pending reboots, which would otherwise hit new nodes that reuse the old names.
     reboot.forget(draft)
     for operation_id in image.state.operations:
         draft.delete(Operation, operation_id)

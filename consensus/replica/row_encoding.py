@@ -1,9 +1,9 @@
-"""Encodes stored values, so that their bytes stay the same when a struct gets more fields.
+"""A msgpack encoding of state rows whose bytes stay the same when a struct gains fields.
 
-Nodes of two versions compare the hashes of their rows. msgspec chooses the header of a map by the number of fields that
-the struct declares, not by the number that it writes: one byte for up to 15, and three for more. So a sixteenth field
-would change all rows of its struct, also those that leave it out. Here, a struct has the short header whenever it
-writes at most 15 fields.
+Nodes of different versions compare the hashes of their rows. msgspec chooses a map's header by the number of fields
+that the struct declares, not by the number that it writes: one byte for up to 15, and three for more. So a sixteenth
+field would change the bytes of all rows of that struct, even those that omit it. This encoding uses the short header
+whenever at most 15 fields are written.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from consensus.outcomes import AnyOutcome
 from consensus.store.state import State
 
 _ALWAYS_WIDE = frozenset({AppSpec, Deployment, JobSpec, Node, NodeFacts, SideContainer})
-"""The structs that released versions have stored with the long header, which they therefore keep."""
+"""Structs that released versions already stored with the long header, and that must therefore keep it."""
 _MOST_SHORT = 15
 _FIXMAP, _MAP_16 = 0x80, 0xDE
 _SHORT_HEADERS = {bytes((_MAP_16, 0, count)): bytes((_FIXMAP | count,)) for count in range(_MOST_SHORT + 1)}
@@ -39,19 +39,22 @@ def encode_stored(value: Any) -> bytes:
 
 
 def prepare_encoding() -> None:
-    """Examine the types of all rows and outcomes now. At their first use, that would hold the event loop for 20 ms."""
+    """Precompute the encoding plans of all row and outcome types.
+
+    Doing it on first use would block the event loop for 20 ms.
+    """
     for kind in walk_structs({State, *find_structs(AnyOutcome)}):
         _plan(kind)
 
 
 def _shorten_headers(value: Any) -> Any:
-    """Return `value` with the encodings of its grown structs in their places."""
+    """Return `value` with each struct of over 15 declared fields pre-encoded, with the short header if possible."""
     if isinstance(value, Struct):
         has_grown, holders = _plan(type(value))
         original = value
         for name, default in holders:
             inner = getattr(original, name)
-            # msgspec recognises a default by its identity, and would write an equal copy.
+            # msgspec recognises a default by identity, so an equal copy would be written instead of omitted.
             if inner and inner is not default:
                 value = copy(value) if value is original else value
                 force_setattr(value, name, _shorten_headers(inner))
@@ -69,7 +72,10 @@ def _shorten_headers(value: Any) -> Any:
 
 @cache
 def _plan(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
-    """Return whether `kind` has grown, and the names and defaults of its fields that may hold a grown struct."""
+    """Return whether `kind` needs its header shortened, and its fields that may hold such a struct.
+
+    The fields are returned as (name, default) pairs.
+    """
     holders = [field for field in list_fields(kind) if may_contain(field.structs, _has_grown)]
     return _has_grown(kind), [(field.name, field.default) for field in holders]
 

@@ -1,9 +1,9 @@
-"""The encoding of the whole state machine.
+"""The snapshot format of the replicated state machine.
 
-A snapshot is a sequence of pieces: `length (4) | msgpack of (table, msgpack of a list of rows)`. The pieces are small,
-so that a worker thread that encodes a large state releases the interpreter lock between them. The order of the rows
-depends only on their keys, so equal states have equal encodings. The head has the state's fingerprint, which is
-checked against the rows when a snapshot is written and when it is read.
+A snapshot is a sequence of chunks: `length (4) | msgpack of (table, msgpack of a list of rows)`. The chunks are small,
+so that a worker thread that encodes a large state releases the GIL between them. The order of the rows depends only on
+their keys, so equal states have equal encodings. The header holds the state's fingerprint (its hash), which is verified
+against the rows when a snapshot is written and when it is read.
 """
 
 from __future__ import annotations
@@ -33,9 +33,12 @@ from consensus.store.tables import TABLES
 K = TypeVar("K")
 SCHEMA = 3
 _ROWS_PER_PIECE = 50
-"""Encoding this many tasks takes about 0.1 ms, and as many large specs 1 ms. Longer would delay the event loop."""
+"""Maximum rows per chunk. This many tasks encode in about 0.1 ms, and as many large specs in 1 ms.
+
+Larger chunks would delay the event loop.
+"""
 _BYTES_PER_PIECE = 1 << 20
-"""A piece ends after the row with which it reaches this size: secrets and config files have up to 500 KiB."""
+"""A chunk ends with the row that reaches this size. Secrets and config files can be 500 KiB each."""
 _LENGTH = struct.Struct("<I")
 _BUCKETS = 1024
 
@@ -45,7 +48,7 @@ class StateDamaged(ValueError):
 
 
 class SessionRecord(Struct, frozen=True):
-    """The answers to a proposer's commands, so that repeated commands are answered and not applied again."""
+    """The saved outcomes of one proposer's commands, which let a retried command be deduplicated."""
 
     session: str
     last_used_s: float
@@ -54,7 +57,7 @@ class SessionRecord(Struct, frozen=True):
 
 
 class Image(Struct, frozen=True, kw_only=True):
-    """The content of a snapshot. It is immutable, so another thread can encode it."""
+    """The decoded content of a snapshot. It is immutable, so another thread can encode it."""
 
     index: int
     fingerprint: Fingerprint
@@ -98,8 +101,10 @@ _ARRAY_16 = 0xDC
 
 
 def encode(image: Image) -> Iterator[bytes]:
-    """Encode a snapshot piece by piece, in a worker thread. Raises StateDamaged after the last piece if the rows do not
-    match the fingerprint."""
+    """Yield a snapshot's encoding in chunks. Meant to run in a worker thread.
+
+    Raises `StateDamaged` after the last chunk if the rows do not match the fingerprint.
+    """
     forgotten, expected = image.history.forgotten, image.fingerprint
     head = _Head(
         SCHEMA,
@@ -122,7 +127,7 @@ def encode(image: Image) -> Iterator[bytes]:
 
 
 def _split_rows(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """Yield the rows of each piece."""
+    """Group encoded rows into chunks."""
     chunk: list[bytes] = []
     size = 0
     for row in rows:
@@ -183,7 +188,10 @@ def _encode_rows(table: str, rows: Map[Any, Any]) -> Iterator[bytes]:
 
 
 def decode_row(table: str, data: bytes | memoryview | msgspec.Raw) -> Any:
-    """Decode a row of `encode_row`. A spec comes as (app, revision, spec). Raises msgspec.DecodeError."""
+    """Decode the output of `encode_row`. Raises `msgspec.DecodeError`.
+
+    A row of the `specs` table is returned as (app, revision, spec).
+    """
     return _DECODERS[table].decode(data)
 
 

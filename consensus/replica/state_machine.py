@@ -1,7 +1,7 @@
-"""The state machine, which applies the log's entries. Nothing else changes the state.
+"""The replicated state machine, which applies Raft log entries. Nothing else changes the cluster state.
 
-It is deterministic: the same entries give the same state, answers and events on every node. It applies each command
-once: a repeated one gets its first answer again (Ongaro's thesis, §6.3).
+It is deterministic: the same entries produce the same state, outcomes and events on every node. It applies each command
+exactly once: a retried command gets its original outcome again (Ongaro's thesis, §6.3).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ log = structlog.get_logger()
 SESSION_TTL_S = 3600.0
 CHECKPOINT_ENTRIES = 100
 CHECKPOINTS_KEPT = 256
-"""Enough for a comparison with nodes that lag behind by up to 25,600 entries."""
+"""Number of fingerprint checkpoints kept: enough to compare with nodes up to 25,600 entries behind."""
 
 
 class _Session(Struct):
@@ -42,7 +42,7 @@ class _Session(Struct):
     answers: dict[int, AnyOutcome] = {}
 
     def forget_answers(self, below: int) -> None:
-        """Raise `answered_below`, and drop the answers before it."""
+        """Drop the saved outcomes of the commands numbered below `below`, and advance `answered_below`."""
         passed = range(self.answered_below, below)
         for number in passed if len(passed) <= len(self.answers) else [n for n in self.answers if n < below]:
             self.answers.pop(number, None)
@@ -50,16 +50,16 @@ class _Session(Struct):
 
 
 Written = Mapping[tuple[str, Any], None]
-"""Rows, as (table, key)."""
+"""The rows that an entry wrote, as an ordered set of (table, key)."""
 
 
 def _notify(listeners: Iterable[Callable[..., None]], *arguments: Any) -> None:
-    """Call each listener. Its error is logged and does not stop the replica, whose state it cannot have changed."""
+    """Call each listener, logging its errors. Listeners cannot change the state, so the replica continues."""
     for listener in listeners:
         try:
             listener(*arguments)
         except Exception as error:
-            # Listeners belong to other parts, whose errors are unknown here. The other listeners must still be called.
+            # Listeners belong to other components and may raise anything. The remaining listeners must still be called.
             log.error("state_listener_failed", listener=getattr(listener, "__qualname__", "?"), exc_info=error)
 
 
@@ -68,17 +68,17 @@ def _refuse_image(fault: str) -> Iterator[bytes]:
 
 
 class StateMachine:
-    """One node's replica of the state.
+    """One node's replica of the cluster state.
 
     Attributes:
-        state: the current State. It is replaced, never changed.
+        state: the current `State`. It is immutable, and replaced on each change.
         index: the log index of the last applied entry.
         events: the history of events.
         watch: wakes tasks that wait for an index.
-        unanswered: the states from which lost responses are rebuilt.
-        failed_entry: the entry that could not be applied, after which this node applies no others; or None.
-        fingerprint: the fingerprint of the state and of all applied entries; see fingerprint.py.
-        checkpoints: the fingerprint's chain after about every hundredth entry, by index. These are the same on all
+        unanswered: the states before and after recent commands, from which lost API responses are rebuilt.
+        failed_entry: the entry that could not be applied, or None. After such an entry, this node applies no more.
+        fingerprint: the hash of the state and of all applied entries; see fingerprint.py.
+        checkpoints: the fingerprint's hash chain at about every hundredth entry, by index. They are the same on all
             nodes.
     """
 
@@ -90,7 +90,7 @@ class StateMachine:
         self.unanswered = Unanswered()
         self.failed_entry: FailedEntry | None = None
         self._applying: Entry | bytes = b""
-        """The entry that is being applied; its encoding until it is decoded."""
+        """The entry being applied, or its raw bytes until it has been decoded."""
         self.fingerprint = Fingerprint()
         self.checkpoints: dict[int, bytes] = {}
         self._sessions: dict[str, _Session] = {}
@@ -106,7 +106,10 @@ class StateMachine:
         return None if self.failed_entry is None else str(self.failed_entry)
 
     def pass_over_failed_entry(self) -> None:
-        """Go on without the failed entry. Only for a copy of a replica: other nodes would not do the same."""
+        """Skip the failed entry and resume applying.
+
+        Use this only on a copy of a replica, because other nodes would not skip the entry.
+        """
         self.failed_entry = None
 
     def on_answer(self, listener: Callable[[CommandId, int, AnyOutcome], None]) -> None:
@@ -116,7 +119,7 @@ class StateMachine:
     def on_touch(self, listener: Callable[[Set[str]], None]) -> None:
         """Call `listener(app names)` after each entry that changed apps or their tasks. It must not raise.
 
-        A restored snapshot counts as a change to all apps, those before it and those in it.
+        A restored snapshot counts as a change to all apps, both in the old state and in the snapshot.
         """
         self._on_touch.append(listener)
 
@@ -143,7 +146,10 @@ class StateMachine:
         self._on_write.remove(listener)
 
     async def wait_for_change(self, **seen: object) -> None:
-        """Return as soon as one of the state's fields is another object than in `seen`, as in ``nodes=state.nodes``."""
+        """Wait until one of the given state fields has been replaced, as in ``wait_for_change(nodes=state.nodes)``.
+
+        Fields are compared by identity.
+        """
 
         def has_changed() -> bool:
             for name, part in seen.items():  # noqa: SIM110 (a generator would take three times as long)
@@ -160,11 +166,11 @@ class StateMachine:
         _notify(self._on_write, rows)
 
     def apply(self, index: int, data: bytes) -> AnyOutcome:
-        """Apply one log entry. Never raises: if that fails, the state stays as it was and `failed_entry` is set."""
+        """Apply one log entry. Never raises: on failure, the state is unchanged and `failed_entry` is set."""
         return run_steps(self.apply_in_steps(index, data))
 
     def apply_in_steps(self, index: int, data: bytes) -> Steps[AnyOutcome]:
-        """Apply an entry as `apply` does, in steps.
+        """Like `apply`, but as a generator that yields between steps, so that the event loop can run.
 
         The state changes in the last step; no other entry may be applied in between.
         """
@@ -174,9 +180,9 @@ class StateMachine:
         try:
             outcome = yield from self._apply(index, data)
         except Exception as error:
-            # With further entries, this node's state would silently differ from that of the others.
+            # Stop here: applying further entries would make this node's state diverge silently.
             self.state, self.failed_entry = before, describe_failure(index, self._applying, error)
-            # Without the error's text, which may quote a value of the entry.
+            # Log the traceback without the error message, which may quote a secret value from the entry.
             frames = "".join(traceback.format_tb(error.__traceback__))
             log.critical("state_machine_stopped", index=index, reason=self.fault, exception=frames)
             outcome = conflict(str(self.failed_entry))
@@ -203,7 +209,8 @@ class StateMachine:
             raise
         self.index = index
         if part is not None:
-            # Not earlier: a snapshot between two steps must have them, because this entry is applied after it.
+            # Drop the parts only now: a snapshot taken between two steps must include them, because this entry is
+            # applied again after that snapshot.
             self._parts.pop(part, None)
         self._update_fingerprint(
             previous, data, outcome, update_row_sum(self.fingerprint.rows, before, self.state, written)
@@ -213,16 +220,16 @@ class StateMachine:
 
     def _update_fingerprint(self, previous: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> None:
         self.fingerprint = self.fingerprint.advance(self.index, data, outcome, rows)
-        # Elections and changes of the voters have entries too, so the hundredth entry may not be a command.
+        # Elections and membership changes use log indexes too, so the hundredth entry may not be a command.
         if self.index // CHECKPOINT_ENTRIES > previous // CHECKPOINT_ENTRIES:
             self.checkpoints[self.index] = self.fingerprint.chain
             if len(self.checkpoints) > CHECKPOINTS_KEPT:
                 del self.checkpoints[next(iter(self.checkpoints))]
 
     def _assemble(self, part: Part) -> bytes | None:
-        """Return the whole entry with its last part, which is not kept; otherwise None.
+        """Buffer one part of a split entry. Return the reassembled entry on the last part, and otherwise None.
 
-        A retry begins again with part 0.
+        The last part is not buffered. A retry starts again from part 0.
         """
         parts = self._parts.get(part.id, [])
         if part.number == 0:
@@ -235,7 +242,10 @@ class StateMachine:
         return None
 
     def _apply_once(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, Written]]:
-        """Return the entry's outcome and the rows that it wrote. Sets `index` when the rest takes no further steps."""
+        """Apply an entry unless it is a duplicate, and return its outcome and the rows that it wrote.
+
+        `index` is updated only after the last yield.
+        """
         session = self._get_session(entry)
         number = entry.id.number
         if number in session.answers:
@@ -245,7 +255,7 @@ class StateMachine:
         if entry.answered_below > session.answered_below:
             session.forget_answers(entry.answered_below)
         if entry.level > self.state.feature_level:
-            # The proposer saw another level than that at this index. Every node refuses the command.
+            # The proposer saw a different feature level than the one at this index. Every node refuses the command.
             outcome: AnyOutcome = refuse_level(self.state.feature_level, entry.level)
             session.answers[number] = outcome
             return outcome, {}
@@ -275,10 +285,10 @@ class StateMachine:
         return session
 
     def image(self) -> Callable[[], Iterator[bytes]]:
-        """Freeze the current state. The returned function encodes it in pieces, in a worker thread.
+        """Capture the state for a snapshot, and return a function that encodes it in chunks in a worker thread.
 
-        That function raises StateDamaged if the state does not match its fingerprint, and ValueError after a failed
-        entry: the state then lacks entries that the log would drop for the snapshot.
+        That function raises `StateDamaged` if the state does not match its fingerprint. It raises `ValueError` after a
+        failed entry, because the state then lacks entries that compaction would drop from the log.
         """
         if self.fault is not None:
             return partial(_refuse_image, self.fault)
@@ -296,12 +306,12 @@ class StateMachine:
         return lambda: snapshot.encode(image)
 
     def load(self, data: bytes | memoryview) -> Callable[[], Iterator[None]]:
-        """Decode a snapshot, possibly in a worker thread. The returned function replaces the state by it.
+        """Decode a snapshot, possibly in a worker thread, and return a function that installs it.
 
-        That function returns an iterator that frees the old state, one piece at each step.
+        That function returns an iterator that frees the old state, one chunk per step.
 
         Raises:
-            ValueError: the data is no snapshot, or has a newer schema.
+            ValueError: the data is not a snapshot, or has a newer schema.
         """
         try:
             image = snapshot.decode(data)
@@ -312,12 +322,12 @@ class StateMachine:
         return lambda: self._put_in_place(image, events, sessions)
 
     def freeze(self) -> Callable[[], bytes]:
-        """Freeze the state as `image` does, for an encoding in one piece."""
+        """Like `image`, but the returned function encodes the whole snapshot as one bytes object."""
         pieces = self.image()
         return lambda: b"".join(pieces())
 
     def restore(self, data: bytes) -> None:
-        """Load a snapshot as `load` does, and put it in place at once."""
+        """Decode a snapshot and install it immediately."""
         self.load(data)()
 
     def _put_in_place(self, image: snapshot.Image, events: EventLog, sessions: dict[str, _Session]) -> Iterator[None]:
@@ -328,7 +338,7 @@ class StateMachine:
         self.events, self._sessions, self._parts = events, sessions, {}
         for part in image.parts:
             self._parts.setdefault(part.id, []).append(part)
-        # Also those that were deleted since: a listener would keep them for good.
+        # Include apps that the snapshot no longer has, or listeners would keep them forever.
         self._touch(owners | self.state.task_owners)
         self._notify_written(None)
         self.watch.advance(image.index)

@@ -1,4 +1,8 @@
-"""Records an operation that this daemon runs, and waits for its turn (`consensus.model.operation.Operation`)."""
+"""A cluster-wide lock for operations that this daemon runs, such as operations on a volume.
+
+The operation is registered as a row in the replicated state (`consensus.model.operation.Operation`), and waits until no
+conflicting operation is ahead of it.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +25,13 @@ _END_TIMEOUT_S = 3.0
 
 
 class TurnRefused(Exception):
-    """The table of conflicts refuses the operation. The message names the other one."""
+    """The operation was rejected because it conflicts with another operation, which the message names."""
 
 
 def make_operation(
     state: State, driver: str, step: Step, activity: Activity, title: str, volume: str = "", node_id: str = ""
 ) -> Operation:
-    """Return the row of an operation that the daemon of node `driver` runs. `volume` is a key."""
+    """Build the row for an operation run by the daemon on node `driver`. `volume` is a volume's table key."""
     return Operation(
         id=secrets.token_hex(8),
         step=step,
@@ -45,12 +49,14 @@ def make_operation(
 async def taking_turn(
     fsm: StateMachine, proposer: Proposer, row: Operation, defer: Callable[[Callable[[], Awaitable[None]]], None]
 ) -> AsyncIterator[None]:
-    """Enter when no other operation conflicts with `row`, and keep others waiting until the exit.
+    """Wait until no operation conflicts with `row`, and hold its lock for the duration of the context.
 
-    `defer` runs work in the background: without a quorum, deleting the row may take longer than the caller can wait.
+    Does no locking below the `OPERATIONS` feature level. `defer` runs work in the background. It is used to release the
+    lock if that takes too long, as it can without a quorum.
 
     Raises:
-        TurnRefused, ConsensusError.
+        TurnRefused: a conflicting operation rules this one out.
+        ConsensusError: the operation could not be registered.
     """
     if fsm.state.feature_level < OPERATIONS:
         yield

@@ -1,7 +1,8 @@
-"""The states around the commands whose responses are not stored yet.
+"""Keeps the states before and after each idempotent API command until its response has been stored.
 
-If a node dies between a commit and its response, any other node rebuilds the response from them. They are only in
-memory and share their unchanged rows with the current state. A restarted node gets them again from its log.
+If a node dies between the commit and its response, any other node can rebuild the response from these states when the
+client retries. They are kept only in memory, and share their unchanged rows with the current state. A restarted node
+recreates them by replaying its log.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ class Transition(Struct, frozen=True):
 
 
 class Unanswered:
-    """Transitions by scoped idempotency key. Normally each is dropped within a second, when its response arrives."""
+    """State transitions awaiting a stored response, by user-scoped idempotency key.
+
+    Each is normally dropped within a second, when its response is stored.
+    """
 
     def __init__(self) -> None:
         self._kept: dict[str, Transition] = {}
@@ -34,7 +38,7 @@ class Unanswered:
         return self._kept.get(key)
 
     def track(self, entry: Entry, draft: Draft) -> None:
-        """Take note of an applied entry."""
+        """Record an applied entry's transition or drop those whose responses it stores, then evict old ones."""
         kept, origin = self._kept, entry.origin
         if origin is not None and origin.once is not None and origin.once.context:
             key = scope_key(origin.user_id, origin.once.key)

@@ -1,7 +1,7 @@
-"""Waits for changes of the replica, without polling.
+"""Lets tasks wait for changes of the replicated state, without polling.
 
-A reader only learns that there is a newer State, and compares it with the one that it saw before. So a slow reader
-skips the States in between, and delays nothing. A reader that most entries do not concern uses `wait_until`.
+A reader learns only that there is a newer `State`, and compares it with the one that it saw before. So a slow reader
+skips intermediate states and blocks nothing. A reader that cares about few of the entries should use `wait_until`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import trio
 
 
 class Watch:
-    """The index of the last applied entry. Tasks can wait until it changes."""
+    """The index of the last applied entry, on which tasks can wait."""
 
     def __init__(self) -> None:
         self.index = 0
@@ -30,7 +30,7 @@ class Watch:
                 if condition():
                     met.append(woken)
             except Exception:
-                # The error is not the replica's. The waiting task calls the condition again, and so raises it.
+                # Wake the waiting task, which evaluates the condition again and so raises the error itself.
                 met.append(woken)
         for woken in met:
             del self._conditions[woken]
@@ -47,10 +47,10 @@ class Watch:
         await self.wait_past(index - 1)
 
     async def wait_until(self, condition: Callable[[], object]) -> None:
-        """Return as soon as `condition` returns a true value. Raises its errors.
+        """Wait until `condition` returns a true value. Its exceptions propagate to the caller.
 
-        It is called after each entry, without waking the task, which would cost fifty times as much. So it must be
-        quick, and change nothing.
+        The condition is evaluated after each entry without waking the task, which would cost fifty times as much. So it
+        must be quick and free of side effects.
         """
         while not condition():
             woken = trio.Event()

@@ -11,7 +11,10 @@ from consensus.model.user import Role
 
 
 class Access(enum.IntEnum):
-    """Who may use a route; each level includes the ones below it. SELF: any authenticated user, for their own data."""
+    """The access level that an API route requires. Each level includes the lower ones.
+
+    SELF means any authenticated user, for their own data.
+    """
 
     PUBLIC = 0
     SELF = 1
@@ -33,7 +36,7 @@ ROLE_ACCESS: Mapping[Role, Access] = {
 
 
 class Need(Struct, frozen=True):
-    """What an operation requires: the `access` of a built-in role, or a custom role with `permission`."""
+    """The requirement for an operation: a built-in role with `access`, or a custom role with `permission`."""
 
     access: Access
     permission: str
@@ -48,9 +51,9 @@ class Need(Struct, frozen=True):
 
 
 SEE_ENV = Need(Access.OPERATE, "apps:update")
-"""To see the values of an app's environment variables."""
+"""The permission required to see the values of an app's environment variables."""
 CHANGE_NODES = Need(Access.ADMIN, "nodes:update")
-"""To have power over nodes."""
+"""The permission that confers node-level privileges."""
 VERBS = ("read", "create", "update", "delete", "exec")
 RESOURCES = (
     "apps", "jobs", "containers", "logs", "services", "volumes", "secrets", "config-files", "certificates",
@@ -60,4 +63,4 @@ RESOURCES = (
     "cloud-providers", "cloud-instances", "node-pools", "addresses", "login-providers",
 )  # fmt: skip
 NAMESPACED = frozenset(RESOURCES[: RESOURCES.index("nodes")])
-"""The resources that belong to namespaces. A permission with a scope applies only to these."""
+"""The namespaced resource types. A permission with a limited scope applies only to these."""

@@ -1,5 +1,8 @@
-"""What roles allow: built-in roles have an access level, custom roles a list of permissions, and members of tenants an
-access level in the tenant's namespaces. Rights in a stack's namespace also hold in its previews."""
+"""Computes the effective permissions (the grant) of a user, an API key or a set of roles.
+
+Built-in roles have an access level, and custom roles have a list of permissions. Members of a tenant have an access
+level in the tenant's namespaces. Permissions in a stack's namespace also apply to its pull request previews.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from consensus.store.state import State
 
 
 class Allowed(Struct, frozen=True):
-    """A permission with the namespaces that its scope currently includes."""
+    """A permission, with its scope resolved to the namespaces that it currently includes."""
 
     verb: str
     resource: str
@@ -33,14 +36,14 @@ class Allowed(Struct, frozen=True):
 
 
 class Within(Struct, frozen=True):
-    """An access level in some namespaces."""
+    """An access level that is limited to some namespaces."""
 
     access: Access
     reach: Reach
 
 
 class Grant(Struct, frozen=True):
-    """What several roles allow together."""
+    """The combined permissions of several roles."""
 
     roles: tuple[str, ...]
     access: Access
@@ -48,7 +51,7 @@ class Grant(Struct, frozen=True):
     tenants: tuple[Within, ...] = ()
 
     def reach(self, need: Need) -> Reach:
-        """The namespaces in which the roles allow `need`."""
+        """Return the namespaces in which the roles allow `need`."""
         if self.access >= need.access:
             return EVERYWHERE
         reach = NOWHERE
@@ -67,7 +70,7 @@ def _allowed(state: State, permission: Permission) -> Allowed:
 
 
 def of_roles(state: State, names: Iterable[str]) -> Grant:
-    """The grant of the roles with these names. Deleted roles allow nothing."""
+    """Return the combined grant of the named roles. Deleted roles allow nothing."""
     access, permissions, roles = Access.SELF, [], tuple(names)
     for name in roles:
         if name in ROLE_ACCESS:
@@ -78,29 +81,29 @@ def of_roles(state: State, names: Iterable[str]) -> Grant:
 
 
 def of_user(state: State, user: User) -> Grant:
-    """The grant of the user's own role and of the roles of their groups."""
+    """Return a user's grant, from their own role, their groups' roles and their tenant memberships."""
     groups = [group for group in state.groups.values() if user.id in group.members]
     grant = of_roles(state, dict.fromkeys([user.role, *(role for group in groups for role in group.roles)]))
     return replace(grant, tenants=_within(state, find_tenant_roles(state, user.id))) if state.tenants else grant
 
 
 def of_key(state: State, key: ApiKey) -> Grant:
-    """The grant of the key itself. Those of its user and of its parent limit it further."""
+    """Return an API key's own grant. The grants of its user and its parent key limit it further."""
     return replace(of_roles(state, [key.role]), tenants=_within(state, key.tenants))
 
 
 def of_permissions(state: State, permissions: Iterable[Permission]) -> Grant:
-    """The grant of a custom role with these permissions."""
+    """Return the grant of a custom role with these permissions."""
     return Grant((), Access.SELF, tuple(_allowed(state, permission) for permission in permissions))
 
 
 def of_namespaces(role: str, namespaces: Iterable[str]) -> Grant:
-    """The grant of a built-in role in some namespaces, as a tenant gives it."""
+    """Return the grant of a built-in role that is limited to some namespaces, as for a tenant's member."""
     return Grant((), Access.SELF, (), (Within(ROLE_ACCESS[Role(role)], Reach(frozenset(namespaces))),))
 
 
 def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
-    """Tenant id → the user's built-in role in its namespaces. The owner of a tenant is its admin."""
+    """Map the id of each of the user's tenants to the user's built-in role there. A tenant's owner is its admin."""
     return {
         tenant.id: Role.ADMIN.value if tenant.owner_id == user_id else tenant.members[user_id]
         for tenant in map(state.tenants.__getitem__, state.find(lookups.TENANTS_BY_USER, user_id))

@@ -1,4 +1,4 @@
-"""The namespaces in which a permission applies."""
+"""The scope of a permission: the set of namespaces in which it applies."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class Reach(Struct, frozen=True):
-    """A set of namespaces. `namespaces` None: everything, including resources that belong to no namespace."""
+    """A set of namespaces. If `namespaces` is None, it includes everything, even cluster-wide resources."""
 
     namespaces: frozenset[str] | None = frozenset()
 
@@ -19,7 +19,7 @@ class Reach(Struct, frozen=True):
         return self.namespaces is not None and not self.namespaces
 
     def holds(self, namespace: str | None) -> bool:
-        """Whether resources in `namespace` are included; None is for resources that belong to no namespace."""
+        """Return whether `namespace` is included. None stands for resources that belong to no namespace."""
         return self.namespaces is None or namespace in self.namespaces
 
     def includes(self, other: Reach) -> bool:

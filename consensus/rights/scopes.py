@@ -1,4 +1,4 @@
-"""The namespaces that the scope of a permission, or a tenant, includes."""
+"""Resolves a permission's scope, such as ``tenant/NAME`` or ``namespace/NAME``, to a set of namespaces."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from consensus.store.state import State
 
 
 def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
-    """Return the namespaces that a permission's scope covers; None for the whole cluster. Unknown scopes match no
-    namespace."""
+    """Return the namespaces that a permission's scope covers, or None for the whole cluster.
+
+    An unknown scope matches no namespace.
+    """
     kind, _, name = scope.partition("/")
     if scope == ANY:
         return None
@@ -19,7 +21,7 @@ def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
 
 
 def add_previews(state: State, namespaces: frozenset[str]) -> frozenset[str]:
-    """Return `namespaces` with those of the previews of their stacks."""
+    """Return `namespaces` plus the namespaces of their stacks' pull request previews."""
     if not state.previews:
         return namespaces
     rows = (state.previews[key] for key in state.find(lookups.PREVIEWS_BY_STACK, *namespaces))

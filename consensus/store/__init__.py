@@ -1,13 +1,13 @@
-"""The replicated state: immutable tables, their indexes, and the names of their rows.
+"""The replicated cluster state: immutable tables, their indexes, and name resolution.
 
-anonymous_volumes.py  which anonymous volumes a replica will find again (see model/anonymous_volume.py)
-declaration.py        how the State declares a table: beside the type of its field, in one place
+anonymous_volumes.py  which anonymous volumes a replacement replica inherits (see model/anonymous_volume.py)
+declaration.py        `Table`, the annotation that declares a field of `State` as a table
 indexes.py            rebuilds the indexes of a State from its tables
-lookups.py            indexes that find the rows of a table by what they contain
-names.py              resolves names to rows
-persistent_map.py     an immutable mapping whose changed copies share most of their memory with it
-state.py              the replicated state: immutable tables and their indexes
-tables.py             the tables that the fields of `State` declare, and what follows from their declarations
-timestamps.py         every stored timestamp, and what happens to it after a clock was ahead
-tenancy.py            how much each namespace and tenant uses, by the specs of its rows
+lookups.py            secondary indexes that find a table's rows by their content
+names.py              resolves namespaced names to row keys
+persistent_map.py     an immutable mapping with structural sharing
+state.py              `State`, which holds the tables and their indexes
+tables.py             the registry of the tables that `State` declares, and helpers that work on any table
+timestamps.py         lists every stored timestamp, and how it is corrected after a clock ran ahead
+tenancy.py            resource usage per namespace and tenant, computed from their specs
 """

@@ -1,7 +1,8 @@
-"""Which anonymous volumes a replica will find again (see model/anonymous_volume.py). Pure.
+"""Pure queries for the anonymous volumes that a replacement replica inherits from its predecessor.
 
-Only a node knows the `VOLUME` paths of an image, after it has pulled it. So a task that has no node yet is expected to
-need what its predecessor mounts, and its node claims what it really needs (apply/anonymous_volume.py).
+See model/anonymous_volume.py. A *slot* is a replica's position in its app, which its replacement takes over. An image's
+`VOLUME` paths are known only to a node that has pulled it. So an unplaced task is assumed to need the volumes that its
+predecessor mounts, and its node later claims the ones that it really needs (apply/anonymous_volume.py).
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ from consensus.model.volume_group import VolumeGroup
 
 
 class Tables(Protocol):
-    """The parts of `State` that are read here.
+    """The tables of `State` that this module reads.
 
-    `State.resolve_spec` uses this module, which therefore cannot import it.
+    This module cannot import `State`, because `State.resolve_spec` uses this module.
     """
 
     @property
@@ -64,8 +65,7 @@ class Tables(Protocol):
 
 
 def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
-    """Return the anonymous volumes that the task has claimed, or while it has no node, those that it is expected to
-    claim."""
+    """Return the anonymous volumes that a task has claimed or, if it is unplaced, is expected to claim."""
     if task.node_id is not None:
         claimed = state.task_volumes.get(task.id)
         return [] if claimed is None else [mount for mount in claimed.mounts if mount.volume in state.volumes]
@@ -77,9 +77,9 @@ def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
 
 
 def find_slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
-    """Return the anonymous volumes of the task's slot; None if it has none.
+    """Return the anonymous volumes of the task's slot, or None if there are none.
 
-    Attempts of jobs and hooks never have any.
+    Tasks of jobs and hooks never have any.
     """
     row = None if task.run else state.app_volumes.get(task.app)
     return None if row is None else row.slots.get(slot_key(task))
@@ -100,10 +100,10 @@ def _list_inherited(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[Ano
 
 
 def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
-    """Return whether `task` starts with a new volume, because the node with its slot's `volume` is lost or removed.
+    """Return whether `task` gives up its slot's `volume` and starts empty, because the volume's node is gone.
 
-    A lost node is awaited as long as a replica of the slot waits for it, and always by apps with `keep_lost`. A volume
-    with a copy on another node is awaited until that copy takes over.
+    The task keeps waiting for a lost node as long as a replica of the slot is still assigned there, and always if the
+    app has `keep_lost`. If the volume has a mirror on another node, the task waits for that mirror to take over.
     """
     if volume.node_id is None:
         return False
@@ -133,9 +133,9 @@ def list_slots_with_data(state: Tables, app: str) -> list[int]:
 
 
 def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]) -> str:
-    """Return the warning that new images lack a `VOLUME` in which the app has data; "" if they do not.
+    """Return a warning if new images drop a `VOLUME` path where the app has data, or else "".
 
-    `image_paths` is as for `describe_loss`.
+    `image_paths` is the same as in `describe_loss`.
     """
     containers = containers_of(upgraded(spec))
     left = [
@@ -156,12 +156,14 @@ def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping
 def describe_loss(
     state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
 ) -> str:
-    """Return the warning that the loss of a node loses the data in the app's anonymous volumes; "" if it has none.
+    """Return a warning that losing a node would lose the app's anonymous volume data, or "" if it would not.
+
+    If a named volume seems to be mounted at the wrong path, warn about that instead.
 
     Args:
-        image_paths: the `VOLUME` paths of the images, by the names of their containers. For other containers, the
-            volumes of the app's replicas tell.
-        is_kept: false while the cluster's feature level is too low to keep the data through updates.
+        image_paths: the images' `VOLUME` paths, by container name. For other containers, the paths are taken from the
+            volumes of the app's replicas.
+        is_kept: false while the cluster's feature level is too low to keep the data across updates.
     """
     passed_on, paths = list_inherited_mounts(state, app, spec), dict[str, tuple[str, str] | None]()
     for name, container in containers_of(upgraded(spec)).items():

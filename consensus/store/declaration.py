@@ -1,4 +1,4 @@
-"""How the State declares a table: beside the type of its field, in one place."""
+"""Defines `Table`, the annotation that declares a field of the cluster `State` as a table."""
 
 from __future__ import annotations
 
@@ -11,18 +11,19 @@ from msgspec import Struct
 
 @dataclass(frozen=True, kw_only=True)
 class Table:
-    """A table of the State.
+    """The declaration of one table of the replicated cluster state.
 
     Attributes:
-        key: the field of a row that is its key.
-        kind: the word for its rows in the `resources` of events, as ``app`` in ``app/web``; "" if events name none.
-        namespace: `(state, row)` → the row's namespace. None: its rows belong to the whole cluster.
-        about: `row` → the resource, as in events, whose namespace the row is in; instead of `namespace`.
-        level: the feature level that the table came with: commands that carry its rows need it.
-        indexed: whether writing a row changes more than the table: an index, or older rows that are forgotten. The
-            Draft has methods of their own for such tables, and its `put` and `delete` refuse them.
-        name: of the field of `State`, filled in from there.
-        row: type of the rows, filled in from the field's type.
+        key: the name of the row field that is the primary key.
+        kind: the resource type of its rows in events, such as ``app`` in ``app/web``; "" if events never name them.
+        namespace: a function `(state, row)` that returns the row's namespace. None if rows are cluster-wide.
+        about: an alternative to `namespace`: a function that returns the resource (named as in events) whose namespace
+            the row shares.
+        level: the feature level that introduced the table. Commands that carry its rows need that level.
+        indexed: whether writing a row has side effects, such as updating an index or pruning older rows. `Draft` has
+            dedicated methods for such tables, and its generic `put` and `delete` reject them.
+        name: the name of the `State` field, filled in automatically.
+        row: the row type, filled in from the field's type.
     """
 
     key: str

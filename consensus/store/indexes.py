@@ -1,4 +1,7 @@
-"""Rebuilds the indexes of a State from its tables. The Draft keeps them current while entries are applied."""
+"""Rebuilds the indexes of the cluster `State` from its tables, as after loading a snapshot.
+
+While log entries are applied, `Draft` updates the indexes incrementally instead.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Indexes that find the rows of a table by what they contain, such as the specs that mount a volume.
+"""Secondary indexes that find rows of the cluster state by content, such as the specs that mount a volume.
 
-Each is declared here, by a function from a row to its terms. The Draft keeps all of them current, and `State.find`
-reads them. They are derived, never stored, so a new one needs no feature level.
+Each index is declared here with a function that maps a row to its search terms. `Draft` keeps all indexes current, and
+`State.find` queries them. They are derived and never stored, so adding one needs no feature level. A *bare name* is a
+name without its namespace.
 """
 
 from __future__ import annotations
@@ -27,21 +28,24 @@ from consensus.store.persistent_map import EMPTY, Map
 K = TypeVar("K")
 SpecKey = tuple[str, int]
 Members = tuple[Any, ...] | Map[Any, None]
-"""The keys of the rows with one term. Most terms have few, and a sorted tuple takes a seventh of a map's memory."""
+"""The keys of the rows that match one term.
+
+Most terms match few rows, and a sorted tuple takes a seventh of a map's memory.
+"""
 Lookups = Map[str, Map[Hashable, Members]]
-"""By the name of the lookup, and by term. Neither level has empty entries."""
+"""All indexes: row keys by lookup name and then by term. Neither level has empty entries."""
 _FEW = 8
 OWN_LABELS = "hivemind."
-"""The prefix of the labels by which rows are found."""
+"""The prefix of Hivemind's own labels, which are the ones that `BY_LABEL` indexes."""
 _BY_TABLE: dict[str, list[Lookup[Any]]] = defaultdict(list)
 
 
 @dataclass(frozen=True, slots=True)
 class Lookup(Generic[K]):
-    """An index of a table whose keys have the type `K`.
+    """A secondary index on a table whose keys have the type `K`.
 
     Attributes:
-        list_terms: `(key, row)` → the terms under which the row is found. It must depend on nothing else.
+        list_terms: a function `(key, row)` that returns the row's search terms. It must depend only on its arguments.
     """
 
     name: str
@@ -57,7 +61,10 @@ def _declare(table: str, by: str, list_terms: Callable[[Any, Any], Iterable[Hash
 def _declare_all(
     tables: Iterable[str], by: str, list_terms: Callable[[Any], Iterable[Hashable]]
 ) -> Mapping[str, Lookup[Any]]:
-    """Declare the same lookup for several tables. `list_terms` gets the spec of an app or a job, and other rows."""
+    """Declare the same lookup on several tables.
+
+    `list_terms` receives the spec for apps and jobs, and the row itself for other tables.
+    """
     return {
         table: _declare(
             table,
@@ -117,23 +124,23 @@ IN_NAMESPACE: Mapping[str, Lookup[Any]] = _declare_all(
     "namespace",
     lambda row: (row.namespace,),
 )
-"""By table. See `tables.list_keys` for all tables."""
+"""For each table, its rows by namespace. `tables.list_keys` does this for any table."""
 BY_BARE_NAME: Mapping[str, Lookup[str]] = {
     table: _declare(table, "bare name", lambda key, _: _list_bare_name(key)) for table in (*_NAMED, "backup_schedules")
 }
-"""By table: the keys that have a namespace, by their names without it."""
+"""For each table, the namespace-qualified keys by their bare name."""
 BY_LABEL: Mapping[str, Lookup[str]] = _declare_all(
     ("apps", "jobs", "volumes", "secrets", "network_policies"), "label", _list_own_labels
 )
-"""By table: by (namespace, label, value), for the labels that begin with OWN_LABELS."""
+"""For each table, its rows by (namespace, label, value), for labels that start with `OWN_LABELS`."""
 BY_MOUNT = _declare_all(_SPECS, "mount", _list_mounts)
-"""By table: by the names in mounts of volumes, and by mounted paths of nodes. See `State.find_mounting`."""
+"""For each table, its rows by mounted volume name and mounted host path. See `State.find_mounting`."""
 BY_NETWORK = _declare_all(
     _SPECS[:2], "network", lambda spec: (term for name in spec.networks for term in (name, (name, spec.namespace)))
 )
-"""By table: by the name of each network, and by the name with the namespace."""
+"""Apps and jobs by network name, and by (network name, namespace)."""
 BY_IMAGE = _declare_all(_SPECS[:2], "image", lambda spec: {(spec.namespace, tagged(each)) for each in images_of(spec)})
-"""By table: by the namespace with the tagged name of each image."""
+"""Apps and jobs by (namespace, tagged image name)."""
 BY_PRIORITY_CLASS = _declare_all(_SPECS[:2], "priority class", lambda spec: filter(None, (spec.priority_class,)))
 DATABASES_BY_VOLUME: Lookup[str] = _declare(
     "databases", "volume", lambda _, row: () if row.data is None else (row.data.volume,)
@@ -146,17 +153,17 @@ DURABLE_APPS: Lookup[str] = _declare(
 """The apps that have a route with `durable_responses`, by namespace."""
 GROUPS_BY_NAMESPACE: Lookup[str] = _declare("volume_groups", "namespace", lambda _, row: (row.namespace,))
 APPS_BY_WILDCARD: Lookup[str] = _declare("apps", "wildcard", lambda _, app: map(wildcard_of, app.spec.domains))
-"""By the wildcards that cover their domains."""
+"""Apps by the wildcard domains that cover their domains."""
 APPS_BY_CERTIFICATE: Lookup[str] = _declare(
     "apps",
     "certificate",
     lambda _, app: ((app.spec.namespace, short(each.tls)) for each in app.spec.routes if each.tls != AUTO),
 )
-"""By the namespace and the bare name in the `tls` of their routes."""
+"""Apps by (namespace, bare name) of the certificates that their routes name in `tls`."""
 APPS_BY_BOUND_PORT: Lookup[str] = _declare(
     "apps", "bound port", lambda _, app: ((port.port, port.protocol) for port in app.spec.bound_ports)
 )
-"""By the ports and protocols that replicas with the network of their node take."""
+"""Apps by the (port, protocol) pairs that they bind through host networking."""
 APPS_BY_STACK: Lookup[str] = _declare(
     "apps", "stack", lambda _, app: (name,) if (name := app.spec.labels.get(STACK_LABEL)) == app.spec.namespace else ()
 )
@@ -167,67 +174,67 @@ JOBS_BY_DEPENDENCY: Lookup[str] = _declare("jobs", "dependency", lambda _, job: 
 JOBS_BY_REPOSITORY: Lookup[str] = _declare(
     "jobs", "repository", lambda _, job: set(map(repository, images_of(job.spec)))
 )
-"""By the names of their images without tag and digest."""
+"""Jobs by image name, without tag and digest."""
 APPS_WITH_OWN_VOLUMES: Lookup[str] = _declare(
     "apps", "own volumes", lambda _, app: (app.spec.namespace,) if app.spec.has_own_volumes else ()
 )
-"""The apps whose replicas have volumes of their own, by namespace."""
+"""Apps with per-replica volumes, by namespace."""
 SPECS_BY_LABEL: Lookup[SpecKey] = _declare(
     "specs", "label", lambda _, spec: ((spec.namespace, *label) for label in spec.labels.items())
 )
-"""By (namespace, label, value), for all labels."""
+"""Specs by (namespace, label, value), for all labels."""
 SPECS_BY_BARE_OWNER: Lookup[SpecKey] = _declare("specs", "bare owner", lambda key, _: _list_bare_name(key[0]))
-"""The specs of the owners whose keys have a namespace, by the owners' names without it."""
+"""Specs by their owner's bare name, for owners with a namespace-qualified key."""
 APPS_BY_TRAIT: Lookup[str] = _declare("apps", "trait", _list_traits)
-"""By the properties that some loop looks for among all apps; see `_list_traits`."""
+"""Apps by traits that background loops search for, such as being global. See `_list_traits`."""
 APPS_BY_DATA: Lookup[str] = _declare("apps", "data", lambda _, app: _list_data((app.name, 0), app.spec))
-"""By the same terms as SPECS_BY_DATA."""
+"""Apps by the (table, key) of the secrets and config files that they use."""
 APPS_BY_TLS: Lookup[str] = _declare(
     "apps", "tls", lambda _, app: [(app.spec.namespace, route.domain, route.tls) for route in app.spec.routes]
 )
-"""By all that decides about the certificate of a route."""
+"""Apps by the (namespace, domain, tls) of their routes, which together determine a route's certificate."""
 SPECS_BY_HOST_PATH: Lookup[SpecKey] = _declare("specs", "host path", lambda _, spec: spec.host_paths)
 SPECS_BY_NETWORK_MODE: Lookup[SpecKey] = _declare(
     "specs", "network mode", lambda _, spec: ("host",) if spec.network_mode == "host" else ()
 )
-"""Only the mode `host` is a term."""
+"""Specs that use host networking, under the term `host`."""
 SPECS_BY_OWNER: Lookup[SpecKey] = _declare("specs", "owner", lambda key, _: key[:1])
 SPECS_BY_DEPENDENCY: Lookup[SpecKey] = _declare("specs", "dependency", lambda _, spec: (d.app for d in spec.depends_on))
 SPECS_BY_DATA: Lookup[SpecKey] = _declare("specs", "data", _list_data)
-"""By the (table, key) of the secrets and config files that containers and routes use."""
+"""Specs by the (table, key) of the secrets and config files that their containers and routes use."""
 BY_KUBERNETES_OBJECT = _declare_all(("secrets", "config_files"), "object", _list_objects)
-"""By table: by the namespace and the name of the Secret or ConfigMap of which they are a key."""
+"""Secrets and config files by (namespace, name) of the Kubernetes Secret or ConfigMap that they belong to."""
 SECRETS_BY_HELM_KIND: Lookup[str] = _declare(
     "secrets", "kind", lambda _, row: filter(None, (row.labels.get(HELM_KIND),))
 )
 CERTIFICATES_BY_DOMAIN: Lookup[str] = _declare(
     "certificates", "domain", lambda _, row: row.issued.domains if row.issued and row.source == "uploaded" else ()
 )
-"""The uploaded ones."""
+"""Uploaded certificates, by domain."""
 POLICIES_BY_SELECTED_NAMESPACE: Lookup[str] = _declare(
     "network_policies", "selected namespace", lambda _, row: (row.selector.within(row.namespace).only_namespace,)
 )
-"""By None if they select containers of all namespaces."""
+"""Network policies by the namespace that they select, or by None if they select all namespaces."""
 VOLUMES_BY_COMPOSE_NAME: Lookup[str] = _declare(
     "volumes", "compose name", lambda _, row: filter(None, (row.labels.get(COMPOSE_NAME_LABEL),))
 )
 REMOTE_VOLUMES: Lookup[str] = _declare("volumes", "remoteness", lambda _, row: (True,) if row.is_remote else ())
 DEPLOYMENTS_BY_APP: Lookup[str] = _declare("deployments", "app", lambda _, row: (row.app,))
 DEPLOYMENTS_BY_END: Lookup[str] = _declare("deployments", "end", lambda _, row: (row.status.finished,))
-"""By whether they are finished."""
+"""Deployments by whether they have finished."""
 DEPLOYMENTS_BY_FAILED_REPLICA: Lookup[str] = _declare(
     "deployments", "failed replica", lambda _, row: (each.container_id for each in row.failed_replicas)
 )
 REGISTRY_LOGINS: Lookup[str] = _declare("secrets", "login", lambda _, row: () if row.host is None else (row.namespace,))
-"""The secrets that are logins of registries, by namespace."""
+"""Secrets that hold registry credentials, by namespace."""
 VOLUMES_BY_PATH: Lookup[str] = _declare(
     "volumes", "path", lambda _, row: (row.path,) if row.is_anywhere and row.path else ()
 )
-"""The volumes that are a directory of each node."""
+"""Volumes that are a host directory on every node, by path."""
 UNSEALED_VOLUMES: Lookup[str] = _declare(
     "volumes", "open options", lambda _, row: (True,) if row.mount_options and not row.mount_options_sealed else ()
 )
-"""The volumes whose mount options may have a password in clear text, by True."""
+"""Volumes whose mount options may contain a clear-text password, under the term True."""
 VOLUMES_BY_NODE: Lookup[str] = _declare("volumes", "node", lambda _, row: filter(None, (row.node_id,)))
 VOLUMES_BY_SOURCE: Lookup[str] = _declare("volumes", "source", lambda _, row: filter(None, (row.cloned_from,)))
 VOLUMES_BY_STEM: Lookup[str] = _declare(
@@ -235,7 +242,7 @@ VOLUMES_BY_STEM: Lookup[str] = _declare(
     "stem",
     lambda key, row: [(row.namespace, short(stem)) for stem, _, n in (key.rpartition("-"),) if n.isdecimal()],
 )
-"""The volumes that may belong to a replica: ``data-2`` by (namespace, ``data``)."""
+"""Volumes named like per-replica volumes: ``data-2`` is found under (namespace, ``data``)."""
 UNBOUND_VOLUMES: Lookup[str] = _declare(
     "volumes", "lack of a node", lambda _, row: (row.namespace,) if row.type == "local" and row.node_id is None else ()
 )
@@ -243,14 +250,17 @@ UNBOUND_VOLUMES: Lookup[str] = _declare(
 AUTOMATIC_SNAPSHOTS: Lookup[str] = _declare(
     "volumes", "automatic snapshot", lambda _, row: (row.namespace,) if row.is_automatic_snapshot else ()
 )
-"""By namespace."""
+"""Volumes that are automatic snapshots, by namespace."""
 GROWING_POLICIES: Lookup[str] = _declare(
     "volume_policies", "awaits replica", lambda _, row: ("",) if row.awaits_replica else ()
 )
 COPYING_POLICIES: Lookup[str] = _declare(
     "volume_policies", "copies", lambda key, row: (split(key)[0], "") if row.copies > 1 else ()
 )
-"""The policies that ask for copies, by the namespace in their key, which is None for a bare one; and all by ""."""
+"""Volume policies that ask for more than one copy, by the namespace in their key (None for a bare key).
+
+All of them are also found under "".
+"""
 APP_VOLUMES_BY_VOLUME: Lookup[str] = _declare(
     "app_volumes", "volume", lambda _, row: (mount.volume for slot in row.slots.values() for mount in slot.used)
 )
@@ -262,17 +272,17 @@ LIVE_COPIES_BY_ENGINE_NAME: Lookup[str] = _declare("live_copies", "engine name",
 KEPT_COPIES_BY_VOLUME: Lookup[str] = _declare(
     "kept_copies", "volume", lambda _, row: ((row.namespace, short(row.volume)),)
 )
-"""By the namespace and the bare name of the volume."""
+"""Retained copies of volume data, by the volume's (namespace, bare name)."""
 SCHEDULES_BY_VOLUME: Lookup[str] = _declare("backup_schedules", "volume", lambda _, row: (row.spec.volume,))
 RUNNING_BACKUPS: Lookup[str] = _declare("stack_backups", "run", lambda _, row: (True,) if row.running else ())
 IMAGES_BY_DIGEST: Lookup[str] = _declare(
     "cluster_images", "digest", lambda _, row: ((row.namespace, version.digest) for version in row.versions)
 )
-"""By the namespace and the digest of each version."""
+"""Images by (namespace, digest) of each of their versions."""
 GIT_STACKS: Lookup[str] = _declare(
     "pipelines", "stack", lambda _, row: () if row.spec.stack_config is None else (row.namespace,)
 )
-"""The pipelines that deploy a stack, by its name."""
+"""Pipelines that deploy a stack, by stack name."""
 NODES_BY_INTERRUPTED_APP: Lookup[str] = _declare("nodes", "interrupted app", lambda _, row: tuple(row.interrupted))
 RESTORES_BY_STACK: Lookup[str] = _declare("restores", "stack", lambda _, row: (row.stack,))
 RESTORES_BY_NODE: Lookup[str] = _declare(
@@ -285,19 +295,22 @@ DEPLOYS_BY_STACK: Lookup[str] = _declare("stack_deploys", "stack", lambda _, row
 OPEN_DEPLOYS: Lookup[str] = _declare(
     "stack_deploys", "open stack", lambda _, row: () if row.status.is_final else (row.stack,)
 )
-"""The deploy that has not ended, by its stack."""
+"""Deploys in progress, by stack."""
 DEPLOYS_BY_MIGRATION: Lookup[str] = _declare(
     "stack_deploys",
     "migration",
     lambda _, row: [(row.stack, name) for name, each in row.migrations.items() if each.revision],
 )
-"""The deploys that still record the result of a migration, by their stack and its bare name."""
+"""Deploys that still record a migration's result, by (stack, migration's bare name)."""
 UNSWITCHED_ADOPTIONS: Lookup[str] = _declare(
     "stack_deploys",
     "adopting stack",
     lambda _, row: (row.stack,) if row.adoption is not None and row.adoption.stage != "switched" else (),
 )
-"""The deploy whose adoption is in progress or has failed, by its stack. Such a stack exists without apps."""
+"""Deploys whose takeover of a Compose project is in progress or has failed, by stack.
+
+Such a stack exists without apps.
+"""
 SWITCHED_ADOPTIONS: Lookup[str] = _declare(
     "stack_deploys",
     "switched adoption",
@@ -335,25 +348,25 @@ HELM_CHANGES: Lookup[str] = _declare(
     "Helm change",
     lambda key, row: (row.namespace,) if row.labels.get("change") and short(key).startswith(RELEASE_PREFIX) else (),
 )
-"""The secrets of the releases that are being changed, or whose daemon has stopped during that, by namespace."""
+"""Secrets of Helm releases with a change in progress or interrupted by a daemon stop, by namespace."""
 PIPELINES_BY_HOOK: Lookup[str] = _declare("pipelines", "hook", lambda _, row: filter(None, (row.hook,)))
 PIPELINES_BY_SECRET: Lookup[str] = _declare(
     "pipelines", "secret", lambda _, row: ((row.secret_namespace, short(name)) for name in row.spec.secrets.values())
 )
-"""By the namespace and the bare name of the secret."""
+"""Pipelines by (namespace, bare name) of the secrets that they use."""
 RUNS_BY_PIPELINE: Lookup[str] = _declare("pipeline_runs", "pipeline", lambda _, row: (row.pipeline,))
 RUNS_BY_END: Lookup[str] = _declare("pipeline_runs", "end", lambda _, row: (row.status.ended,))
-"""By whether they have ended."""
+"""Pipeline runs by whether they have ended."""
 PREVIEWS_BY_STACK: Lookup[str] = _declare("previews", "stack", lambda _, row: (row.stack,))
 USERS_BY_NAME: Lookup[str] = _declare("users", "name", lambda _, row: (row.username,))
 API_KEYS_BY_CREATOR: Lookup[str] = _declare("api_keys", "creator", lambda _, row: (row.created_by,))
 TENANTS_BY_USER: Lookup[str] = _declare("tenants", "user", lambda _, row: (row.owner_id, *row.members))
-"""By their owners and members."""
+"""Tenants by the user ids of their owner and members."""
 TENANTS_BY_PAYER: Lookup[str] = _declare("tenants", "payer", lambda _, row: filter(None, (row.payer,)))
 TROUBLED_DOMAINS: Lookup[str] = _declare(
     "domain_health", "app", lambda _, row: tuple({each.app for each in row.troubles if each.is_lasting})
 )
-"""By the apps whose routes have a lasting trouble."""
+"""Domain health records, by the apps whose routes have a persistent error."""
 DOMAINS_BY_BLAMED_DEPLOYMENT: Lookup[str] = _declare(
     "domain_health", "deployment", lambda _, row: tuple({name for each in row.troubles for name in each.deployments})
 )
@@ -364,7 +377,10 @@ TABLES_WITH_LOOKUPS = frozenset(_BY_TABLE)
 
 
 def update_lookups(lookups: Lookups, table: str, key: Any, old: object, new: object) -> Lookups:
-    """Return `lookups` after the row `key` of one of TABLES_WITH_LOOKUPS has changed. A missing row is None."""
+    """Return `lookups` updated for a change of one row. `old` or `new` is None if the row is absent.
+
+    `table` must be in `TABLES_WITH_LOOKUPS`.
+    """
     for lookup in _BY_TABLE[table]:
         before = set() if old is None else set(lookup.list_terms(key, old))
         after = set() if new is None else set(lookup.list_terms(key, new))
@@ -381,7 +397,7 @@ def update_lookups(lookups: Lookups, table: str, key: Any, old: object, new: obj
 
 
 def build_lookups(get_rows: Callable[[str], Mapping[Any, Any]]) -> Lookups:
-    """Return all lookups for the tables that `get_rows` returns by their names."""
+    """Build all lookups from scratch. `get_rows` returns a table's rows, given its name."""
     built = {}
     for table, lookups in _BY_TABLE.items():
         for lookup in lookups:

@@ -1,10 +1,10 @@
-"""Which row a name means. Pure.
+"""Pure functions that resolve namespaced names to the keys of rows in the cluster state.
 
-Names are unique in their namespace. The key of a row is its bare name where that is free: for rows of `default`, and
-for rows that were stored while names were unique in the whole cluster. Any other row has its namespace in the key:
-``shop/web``. Names have no slash, so a key never means two rows.
+Names are unique within their namespace. A row's key is its bare name (without the namespace) if the row is in `default`
+and that key is free, or if it was stored while names were still unique cluster-wide. Any other row has its namespace in
+the key: ``shop/web``. Names contain no slash, so keys are unambiguous.
 
-A `NamespaceOfKey` gives the namespace of a row by its key, or None where no row has that key.
+A `NamespaceOfKey` function returns the namespace of the row with a given key, or None if there is no such row.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from consensus.model.namespace import DEFAULT, qualified, short, split
 
 NamespaceOfKey = Callable[[str], str | None]
 MayView = Callable[[str], bool]
-"""Whether a client may see the rows of a namespace."""
+"""A function that returns whether the client may see the rows of a namespace."""
 
 
 class AmbiguousName(Exception):
-    """A name without a namespace that rows of several namespaces have, none of them in `default`.
+    """A bare name matches rows in several namespaces, none of which is `default`.
 
     Attributes:
-        candidates: those rows, each as ``namespace/name``.
+        candidates: the matching rows, each as ``namespace/name``.
     """
 
     def __init__(self, name: str, candidates: list[str]) -> None:
@@ -47,10 +47,11 @@ def find_or_make_key(find_namespace: NamespaceOfKey, namespace: str, name: str) 
 
 
 def resolve_reference(find_namespace: NamespaceOfKey, namespace: str, reference: str, *, sees: MayView) -> str:
-    """Return the key that `reference`, in the spec of a row of `namespace`, means.
+    """Resolve a reference in a spec of `namespace` to a row key.
 
-    A bare name means the row in the spec's own namespace. Where there is none, it means the row that had this name
-    while names were unique in the whole cluster, if the client may see that row; else a row that may come later.
+    A bare name means the row in the spec's own namespace. Failing that, it means a row of `default`, or a row from when
+    names were unique cluster-wide, if the client may see that row. Otherwise the result is the key that a future row
+    would get.
     """
     given, name = split(reference)
     if given is not None:
@@ -66,8 +67,7 @@ def resolve_reference(find_namespace: NamespaceOfKey, namespace: str, reference:
 
 
 def make_reference(find_namespace: NamespaceOfKey, namespace: str, key: str) -> str:
-    """Return the shortest reference to the row `key` in the spec of a row of `namespace`: the inverse of
-    `resolve_reference`."""
+    """Return the shortest reference to the row `key` from a spec of `namespace`. Inverts `resolve_reference`."""
     owner, name = find_namespace(key), short(key)
     if owner is None:
         owner = split(key)[0] or DEFAULT
@@ -80,15 +80,15 @@ def make_reference(find_namespace: NamespaceOfKey, namespace: str, key: str) -> 
 def resolve_typed_name(
     find_namespace: NamespaceOfKey, keys: Iterable[str], reference: str, *, namespace: str | None, sees: MayView
 ) -> str:
-    """Return the key of the row that a client means by `reference`, a name or ``namespace/name``.
+    """Resolve a name that a user typed, either bare or as ``namespace/name``, to a row key.
 
     Args:
-        keys: of all rows; a key may occur more than once.
-        namespace: where the client looks for bare names; None where the client says nothing about it. Then a bare name
-            means the row in `default`, or else the only row of that name that the client may see.
+        keys: the keys of all rows. Duplicates are allowed.
+        namespace: the namespace for bare names, or None if the client gave none. Then a bare name means the row in
+            `default`, or else the only row of that name that the client may see.
 
     Raises:
-        AmbiguousName: the client says no namespace and may see several such rows.
+        AmbiguousName: the client gave no namespace, and may see several rows of that name.
     """
     given, name = split(reference)
     namespace = given or namespace
@@ -108,15 +108,13 @@ def resolve_typed_name(
 def parse_name_filter(
     find_namespace: NamespaceOfKey, keys: Iterable[str], reference: str, *, namespace: str | None, sees: MayView
 ) -> tuple[str | None, str]:
-    """Return the namespace and the bare name that a client filters by with `reference`.
+    """Resolve a client's name filter to a (namespace, bare name) pair.
 
-    The arguments are as in `resolve_typed_name`.
-
-    The namespace is None where the client sees no row of that name: then rows of every namespace match, because
-    containers and events outlive the app that they belong to.
+    The arguments are the same as for `resolve_typed_name`. The namespace is None if the client gave none and sees no
+    row of that name. Then every namespace matches, because containers and events outlive their app.
 
     Raises:
-        AmbiguousName: as `resolve_typed_name`.
+        AmbiguousName: as in `resolve_typed_name`.
     """
     given, name = split(reference)
     namespace = given or namespace

@@ -1,10 +1,10 @@
-"""An immutable mapping whose changed copies share most of their memory with it.
+"""A persistent (immutable) mapping whose modified copies share most of their memory with the original.
 
-The entries are spread over dicts by the hashes of their keys. A change copies one dict and the list of all, so both are
-kept near the square root of the number of entries. Reading and iterating are then the work of `dict`. A map that has
-grown to four times its size is spread anew, which takes as long as building it.
+Entries are sharded over dicts by key hash. A change copies one shard and the list of shards, so both are kept near the
+square root of the number of entries. Lookups and iteration run at the speed of `dict`. A map that has grown to four
+times its size is resharded, which takes as long as building it.
 
-The libraries for this either have no wheels for current Pythons, or take many times as long to iterate.
+Existing libraries either have no wheels for current Python versions, or iterate many times more slowly.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ V = TypeVar("V")
 D = TypeVar("D")
 
 SMALL = 32
-"""Up to this many entries are in one dict."""
+"""Maps with at most this many entries use a single shard."""
 _new = object.__new__
 _MISSING = object()
 
 
 class Map(Mapping[K, V]):
-    """A mapping that takes the arguments of `dict`. Its order is arbitrary, and differs between nodes."""
+    """An immutable mapping, constructed like `dict`. Its iteration order is arbitrary and differs between nodes."""
 
     __slots__ = ("_mask", "_shards", "_size")
     _mask: int
@@ -87,11 +87,11 @@ class Map(Mapping[K, V]):
         return f"Map({dict(self.items())!r})"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Another process has other hashes.
+        # Hashes differ between processes, so pickle the items and not the shards.
         return Map, (dict(self.items()),)
 
     def set(self, key: K, value: V) -> Map[K, V]:
-        """Return a map in which `key` has `value`: this one, if it has that very object already."""
+        """Return a copy with `key` set to `value`, or this map itself if it already holds that same object."""
         mask, size = self._mask, self._size
         place = hash(key) & mask
         shard = self._shards[place]
@@ -109,7 +109,7 @@ class Map(Mapping[K, V]):
         return changed
 
     def delete(self, key: K) -> Map[K, V]:
-        """Return a map without `key`. Raises KeyError if this one has none."""
+        """Return a copy without `key`. Raises `KeyError` if the key is missing."""
         mask = self._mask
         place = hash(key) & mask
         changed: Map[K, V] = _new(Map)
@@ -120,16 +120,16 @@ class Map(Mapping[K, V]):
         return Map(changed.items()) if 4 * changed._size < mask else changed
 
     def update(self, entries: Mapping[K, V]) -> Map[K, V]:
-        """Return a map that has `entries`, too."""
+        """Return a copy with `entries` added or replaced."""
         changed = self
         for key, value in entries.items():
             changed = changed.set(key, value)
         return changed
 
     def diff(self, before: Map[K, V]) -> list[K]:
-        """Return the keys that only one of the maps has, or whose values are different objects, in no particular order.
+        """Return the keys that were added, removed or changed (by identity) since `before`, in any order.
 
-        Dicts that both maps share are skipped, so this costs about as much as the changes did.
+        Shared shards are skipped, so this costs about as much as the changes did.
         """
         if self is before:
             return []

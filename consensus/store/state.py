@@ -1,4 +1,4 @@
-"""The replicated state: immutable tables and their indexes.
+"""The replicated cluster state: immutable tables, their indexes, and common queries on them.
 
 A State never changes. Applying an entry makes a new one, which shares nearly all data with the old one (see
 persistent_map.py). So a reader can keep a State for any time, and a worker thread can encode a snapshot while further
@@ -89,7 +89,10 @@ _WithNamespace = (
 _NONE: Keys = Map()
 _NO_OWNERS: Map[str, str] = Map()
 _COMPLETED_STAY = 4
-"""From this feature level on, completed replicas outlive their node. `features` imports this module."""
+"""The feature level from which completed replicas outlive their node.
+
+It is defined here because `features` imports this module.
+"""
 _SAFE_RESTARTS = 7
 _STACK_STATES = 7
 
@@ -111,22 +114,23 @@ def _get_run_namespace(state: State, run: Run) -> str:
 
 
 class State(Struct, frozen=True, kw_only=True):
-    """The tables, each declared once, and the indexes, which the Draft updates with them.
+    """An immutable snapshot of the cluster: its tables, and the indexes that `Draft` maintains with them.
 
-    Snapshots, fingerprints, namespaces, and the Draft's `put` and `delete` use the tables' declarations (tables.py).
-    Snapshots contain the tables in the order of these fields.
+    Each table is declared once, by its `Table` annotation. Snapshots, fingerprints, namespace lookups, and `Draft`'s
+    `put` and `delete` all use these declarations (tables.py). Snapshots contain the tables in the order of these
+    fields. A *task* is the record of one replica of an app, or of one attempt of a job.
 
     Attributes:
         specs: the spec of each app at each revision (log index) that a task, the app's history or a deployment uses.
-        task_ids_by_node: the tasks that use resources of a node.
-        ended_task_ids_by_node: ended attempts, of which a node only has the logs.
-        unplaced_task_ids: the tasks that need a node, which a completed replica of a removed node does not.
-        changing_apps: the apps with a running deployment or with replicas on standby.
-        app_by_host_port: the apps by the host ports and protocols that they publish at all addresses.
-        apps_by_host_address: the apps that publish a host port at single addresses, by these.
-        specs_by_awaited_app: the keys of the specs that wait for an app's completion. Revision 0 is `App.spec`.
-        use_by_namespace: what quotas count; see tenancy.py.
-        found_by: the indexes of lookups.py, which `find` reads.
+        task_ids_by_node: the tasks that use a node's resources.
+        ended_task_ids_by_node: finished job attempts, of which the node keeps only the logs.
+        unplaced_task_ids: the tasks that need a node. Excludes completed replicas whose node was removed.
+        changing_apps: the apps with a deployment in progress or with standby replicas.
+        app_by_host_port: the app that publishes each (host port, protocol) on all addresses.
+        apps_by_host_address: the apps that publish a (host port, protocol) on specific addresses, by address.
+        specs_by_awaited_app: the keys of the specs that wait for an app to complete. Revision 0 stands for `App.spec`.
+        use_by_namespace: the resource usage that counts against quotas; see tenancy.py.
+        found_by: the secondary indexes of lookups.py, which `find` queries.
     """
 
     cluster: Cluster | None = None
@@ -266,28 +270,30 @@ class State(Struct, frozen=True, kw_only=True):
         return self.cluster is not None and self.cluster.rehearsal
 
     def find(self, lookup: lookups.Lookup[K], *terms: Hashable) -> list[K]:
-        """Return the sorted keys of the rows that have any of `terms`."""
+        """Query a secondary index: return the sorted keys of the rows that match any of `terms`."""
         index = self.found_by.get(lookup.name, EMPTY)
         return sorted({key for term in terms for key in index.get(term, ())})
 
     def get_members(self, lookup: lookups.Lookup[K], term: Hashable) -> Collection[K]:
-        """Return the keys of the rows that have `term`, in no particular order, without reading them."""
+        """Return the keys that a secondary index holds for `term`, unsorted and without copying them."""
         members: Collection[K] = self.found_by.get(lookup.name, EMPTY).get(term, ())
         return members
 
     def list_terms(self, lookup: lookups.Lookup[K]) -> Collection[Any]:
-        """Return the terms that any row has, in no particular order."""
+        """Return all terms in a secondary index, in no particular order."""
         return self.found_by.get(lookup.name, EMPTY)
 
     def find_mounting(self, table: str, volumes: Iterable[str]) -> list[Any]:
-        """Return sorted keys of `apps`, `jobs` or `specs`, among which are all that may mount one of these volumes or
-        paths of nodes."""
-        # The mount `data` gives a replica the volume `data-2`.
+        """Return the sorted keys of the rows that may mount any of these volumes or host paths.
+
+        `table` is `apps`, `jobs` or `specs`. The result may include rows that do not mount them.
+        """
+        # Also try each prefix that ends before a dash: the mount `data` gives a replica the volume `data-2`.
         stems = (name[:end] for name in volumes for end, sign in enumerate(f"{name}-") if sign == "-")
         return self.find(lookups.BY_MOUNT[table], *stems)
 
     def select(self, *fields: str) -> dict[str, object]:
-        """Return some fields by name, for `StateMachine.wait_for_change`. They keep less in memory than the State."""
+        """Return the named fields, to pass to `StateMachine.wait_for_change` without pinning the whole state."""
         return {name: getattr(self, name) for name in fields}
 
     def list_app_tasks(self, app: str) -> list[Task]:
@@ -311,7 +317,7 @@ class State(Struct, frozen=True, kw_only=True):
 
     @property
     def task_owners(self) -> frozenset[str]:
-        """`workloads`, and those that are deleted but still have tasks."""
+        """The names in `workloads`, plus those of deleted workloads that still have tasks."""
         return self.workloads.union(self.task_ids_by_app)
 
     def list_runs(self, owner: str) -> list[Run]:
@@ -320,17 +326,16 @@ class State(Struct, frozen=True, kw_only=True):
         return sorted(runs, key=lambda run: (run.number, run.created_at_s, run.id))
 
     def list_run_tasks(self, run: Run) -> list[Task]:
-        """Return all remembered attempts of a run, by slot and age."""
+        """Return all retained attempts of a run, sorted by slot and age."""
         return [task for task in self.list_app_tasks(run.owner) if task.run == run.id]
 
     def list_blocking_tasks(self, run: Run) -> list[Task]:
-        """Return the unfinished tasks of the same owner's earlier runs, including forgotten runs."""
+        """Return the unfinished tasks of the same owner's earlier runs, including runs that were pruned."""
         earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.is_ended_attempt)
         return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
 
     def resolve_spec(self, task: Task) -> AppSpec:
-        """Return the task's spec, with the volumes that belong to its slot, also anonymous ones, and its tenant's
-        defaults."""
+        """Return the task's effective spec, with its tenant's defaults and its per-replica and anonymous volumes."""
         spec = self.apply_defaults(self.specs[task.app, task.revision])
         if (task.app in self.app_volumes or task.id in self.task_volumes) and (
             mounts := list_anonymous_mounts(self, task)
@@ -339,14 +344,13 @@ class State(Struct, frozen=True, kw_only=True):
         return spec.of_slot(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
 
     def find_preview_tenant(self, preview: Preview) -> Tenant | None:
-        """Return the tenant that was made for `preview`; None if an admin has taken the namespace out of it."""
+        """Return the tenant created for `preview`, or None if an admin has removed the namespace from it."""
         tenant = self.find_tenant(preview.id)
         is_own = tenant is not None and tenant.id == preview.id and tenant.labels.get(PREVIEW_LABEL) == preview.stack
         return tenant if is_own else None
 
     def find_held_image(self, image: str, namespace: str) -> ImageVersion | None:
-        """Return what containers of `namespace` get as `image` from the cluster itself; None if that does not have
-        it."""
+        """Return the version of `image` that the cluster's own registry holds for `namespace`, or None."""
         if not self.cluster_images:
             return None
         row, digest = self.cluster_images.get(image_id(namespace, image)), digest_in(image)
@@ -358,9 +362,11 @@ class State(Struct, frozen=True, kw_only=True):
         return found_version(map(self.cluster_images.__getitem__, keys), image)
 
     def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
-        """Return whether credentials that were valid have ended: the API key if one is given, else that version of
-        the user's password and tokens. False if neither is given. The keys of a provider's user count as ended while
-        that user is suspended."""
+        """Return whether previously valid credentials have been revoked.
+
+        Checks the API key if `key_id` is given, and otherwise that version of the user's password and tokens. Returns
+        False if neither is given. The keys of a login provider's user count as revoked while that user is suspended.
+        """
         if key_id:
             account = self.provider_users.get(user_id)
             return key_id not in self.api_keys or (account is not None and account.is_suspended)
@@ -368,7 +374,7 @@ class State(Struct, frozen=True, kw_only=True):
         return credentials_version != 0 and (user is None or user.credentials_version != credentials_version)
 
     def is_attempt_running(self, run_id: str, attempt: int) -> bool:
-        """Return whether a run of a pipeline goes on, and has not been given to another node since that attempt."""
+        """Return whether a pipeline run is in progress, and has not been reassigned since that attempt."""
         run = self.pipeline_runs.get(run_id)
         return run is not None and not run.status.ended and run.attempt == attempt
 
@@ -376,7 +382,7 @@ class State(Struct, frozen=True, kw_only=True):
         return next((self.users[key] for key in self.find(lookups.USERS_BY_NAME, username)), None)
 
     def apply_defaults(self, spec: AppSpec) -> AppSpec:
-        """Return `spec` with the resources that its tenant gives to containers that ask for none."""
+        """Return `spec` with its tenant's default resources filled in for containers that request none."""
         tenant = self._find_hosting_tenant(spec.namespace) if self.tenants else None
         return spec if tenant is None else tenant.defaults.applied(spec)
 
@@ -385,8 +391,7 @@ class State(Struct, frozen=True, kw_only=True):
         return self.tenants.get(self.tenant_by_namespace.get(namespace or "", ""))
 
     def find_isolation(self, spec: AppSpec) -> Isolation | None:
-        """Return whom the replicas of `spec` reach, and who reaches them; None if they have the network of their
-        node."""
+        """Return the network isolation rules for the replicas of `spec`, or None if they use host networking."""
         tenant = self.find_tenant(spec.namespace) if self.tenants else None
         own = spec.isolation
         if own is None:
@@ -398,7 +403,7 @@ class State(Struct, frozen=True, kw_only=True):
         return own.as_internal() if self.is_rehearsal else own
 
     def is_isolated(self, namespace: str) -> bool:
-        """Return whether containers of `namespace` must not reach those of others."""
+        """Return whether containers of `namespace` must not reach containers of other namespaces."""
         tenant = self.find_tenant(namespace) if self.tenants else None
         return (tenant is not None and tenant.isolates) or (bool(self.clones) and namespace in self.clones)
 
@@ -407,7 +412,10 @@ class State(Struct, frozen=True, kw_only=True):
         return clone is not None and clone.is_test
 
     def _find_hosting_tenant(self, namespace: str) -> Tenant | None:
-        """A restore test belongs to no tenant, but needs the nodes and the default resources of its source."""
+        """Return the tenant whose nodes and default resources `namespace` uses.
+
+        A restore test belongs to no tenant, but uses those of its source namespace.
+        """
         return self.find_tenant(self.clones[namespace].source if self.is_restore_test(namespace) else namespace)
 
     def is_suspended(self, namespace: str) -> bool:
@@ -415,9 +423,9 @@ class State(Struct, frozen=True, kw_only=True):
         return tenant is not None and tenant.suspended
 
     def find_node_tenant(self, namespace: str) -> str | None:
-        """Return the value of TENANT_LABEL that nodes for `namespace` have: "" for nodes that all share.
+        """Return the `TENANT_LABEL` value that a node needs to host `namespace`, or "" for shared nodes.
 
-        None while there are no tenants: then the label means nothing.
+        Return None if there are no tenants, in which case the label is ignored.
         """
         if not self.tenants:
             return None
@@ -425,21 +433,21 @@ class State(Struct, frozen=True, kw_only=True):
         return tenant.id if tenant is not None and tenant.isolation_level == "hard" else ""
 
     def list_volume_paths(self, spec: AppSpec) -> frozenset[str]:
-        """Return the directories of the volumes that a replica finds on any node."""
+        """Return the host directories of the spec's volumes that are not tied to one node."""
         volumes = (self.volumes.get(mount.name) for mount in spec.all_volumes)
         return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_anywhere)
 
     def is_outdated(self, task: Task) -> bool:
-        """Return whether a new replica must replace `task`, for one of these reasons:
+        """Return whether `task` must be replaced by a new replica, which is the case if:
 
-        - the app was restarted after the task was created, or its revision is no longer wanted;
+        - the app was restarted after the task was created, or the task's revision is no longer desired;
         - the task is being moved;
         - its node is draining or evacuated, or has a NoExecute taint that the task does not tolerate;
-        - its node is for another tenant, or its tenant has nodes of its own;
+        - its node is dedicated to another tenant, or its tenant has dedicated nodes elsewhere;
         - its node cannot run its image, or another program there uses a port that the task publishes;
-        - it does not serve, and its node lacks a path that it mounts.
+        - it is not serving, and its node lacks a path that it mounts.
 
-        Nothing about its node outdates a replica that has done its work, or that `is_initializing`.
+        The node-related reasons do not apply to a replica that has run to completion, or that `is_initializing`.
         """
         app = self.apps.get(task.app)
         if app is not None and (task.generation < app.generation or not self.is_live(app, task.revision)):
@@ -468,17 +476,18 @@ class State(Struct, frozen=True, kw_only=True):
         return drains or intolerable(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
 
     def _finishes_operation(self, node: Node, app: App | None, task: Task) -> bool:
-        """Return whether the node's drain spares the task, until the operation that the drain has met is over."""
+        """Return whether the task is exempt from its node's drain until an operation in progress has finished."""
         if app is None or (deployment_id := node.interrupted.get(app.name)) is None:
             return False
         has_served = task.serving_since_s is not None or task.first_served_at_s is not None
         return not has_served or (bool(deployment_id) and deployment_id == app.rollout)
 
     def is_initializing(self, task: Task) -> bool:
-        """Return whether the task is a replica with data that has never been ready, so that no move may stop it.
+        """Return whether the task is a stateful replica that has never been ready, and so must not be moved.
 
-        Entrypoints of databases skip their initialization once its first file exists, so an interrupted one is never
-        completed. A container may start at any moment after its placement. One that has failed has nothing to lose.
+        Database entrypoints skip initialization once their first file exists, so an interrupted initialization is never
+        completed. Any placed task counts, because its container may start at any moment. A failed task does not,
+        because it has nothing to lose.
         """
         has_served = task.serving_since_s is not None or task.first_served_at_s is not None
         if (has_served and not self._has_yet_to_listen(task)) or task.run or not task.wanted:
@@ -491,14 +500,14 @@ class State(Struct, frozen=True, kw_only=True):
             each.state is TaskState.FAILED or each.keeps_crashing for each in statuses
         ):
             return False
-        # It cannot start while its predecessor runs, whose end may in turn wait for the move.
+        # The task cannot start while its predecessor runs, and stopping the predecessor may wait for the move.
         predecessor = self.tasks.get(task.waits_for.task_id) if isinstance(task.waits_for, AwaitsWriter) else None
         return not (predecessor is not None and predecessor.wanted) and bool(self.resolve_spec(task).written_volumes)
 
     def _has_yet_to_listen(self, task: Task) -> bool:
-        """Return whether a managed database has never had a TCP port, as while its init scripts run.
+        """Return whether a managed database has not yet listened on any TCP port, as while its init scripts run.
 
-        It counts as ready all the same if its check uses the Unix socket, or when the wait for its port is over.
+        It may already be marked ready, if its health check uses the Unix socket or the wait for its port has timed out.
         """
         if task.status.ports != () or task.status.restart_count:
             return False
@@ -507,10 +516,10 @@ class State(Struct, frozen=True, kw_only=True):
         return spec.database is not None and not is_configured and not (observed is not None and observed.ports)
 
     def has_done_its_work(self, task: Task) -> bool:
-        """Return whether the task only keeps its slot, so that no successor runs again.
+        """Return whether the task has finished for good, and is kept only so that its slot does not run again.
 
-        That is a completed replica, or a stack's failed migration. It does not hold up a drain, and outlives its node.
-        Replicas of global apps go with their node.
+        This applies to a completed replica, and to a stack's failed migration. Such a task does not hold up a drain,
+        and outlives its node. Replicas of global apps are excluded, because they are removed with their node.
         """
         if not (task.status.final and task.wanted) or task.run or task.bound_to:
             return False
@@ -522,7 +531,8 @@ class State(Struct, frozen=True, kw_only=True):
         spec = self.specs[task.app, task.revision]
         if self.feature_level < _STACK_STATES or STACK_LABEL not in spec.labels or task.status.started_at_s is None:
             return False
-        # Once the services that waited for a new migration are rolled back, only its deploy knows what it was.
+        # After the services that waited for a new migration are rolled back, only the deploy still records that this
+        # task was a migration.
         deploys = (self.stack_deploys[key] for key in self.get_members(lookups.DEPLOYS_BY_STACK, spec.namespace))
         results = (each.migrations.get(short(task.app)) for each in deploys)
         has_failed = any(each is not None and each.status is MigrationStatus.FAILED for each in results)
@@ -551,12 +561,12 @@ class State(Struct, frozen=True, kw_only=True):
         return not task.serving or node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 
     def moves_away(self, task_id: str) -> bool:
-        """Return whether the task's replacement is being placed on another node."""
+        """Return whether the task is being moved to another node."""
         move = self.moves.get(task_id)
         return move is not None and move.under_way
 
     def is_live(self, app: App, revision: int) -> bool:
-        """Return whether replicas of `revision` are wanted now."""
+        """Return whether the app should currently have replicas of `revision`."""
         if app.name not in self.changing_apps:
             return revision == app.revision
         if app.standby is not None and revision == app.standby.revision:
@@ -569,28 +579,34 @@ class State(Struct, frozen=True, kw_only=True):
         return node is not None and node.filters_packets
 
     def selects(self, selector: Selector, task: Task) -> bool:
-        """Return whether the selector of a network policy is about the task."""
+        """Return whether a network policy's selector matches the task."""
         spec = self.specs[task.app, task.revision]
         return selector.selects({"app": short(task.app), **spec.labels}, spec.namespace)
 
     def list_owners(self, name: str) -> set[str]:
-        """Return keys, among which are those of all apps and jobs with this bare name that exist or have tasks."""
+        """Return candidate keys for the apps and jobs with this bare name, including deleted ones with tasks.
+
+        The result may contain keys that do not exist.
+        """
         return {name, *(owner for owner, _ in self.find(lookups.SPECS_BY_BARE_OWNER, name))}
 
     def find_labelled_owners(self, namespace: str, labels: Iterable[tuple[str, str]]) -> set[str]:
-        """Return keys of apps and jobs, among which are all of `namespace` that have a revision with all `labels`."""
+        """Return candidate keys for the apps and jobs of `namespace` that have a revision with all `labels`.
+
+        The result is a superset, which the caller must filter.
+        """
         groups = (self.get_members(lookups.SPECS_BY_LABEL, (namespace, *label)) for label in labels)
         fewest = min(groups, key=len, default=self.get_members(lookups.IN_NAMESPACE["specs"], namespace))
         return {owner for owner, _ in fewest}
 
     def list_selected_tasks(self, selector: Selector) -> list[Task]:
-        """Return the tasks that the selector of a network policy is about, in no particular order."""
+        """Return the tasks that a network policy's selector matches, in no particular order."""
         namespace, app = selector.only_namespace, selector.labels.get("app")
         if namespace is None:
             owners = set(self.task_ids_by_app)
         else:
             owners = self.find_labelled_owners(namespace, selector.labels.items())
-            # Without a label of this name, the app's name counts.
+            # If a spec has no `app` label, the selector matches the app's name instead.
             owners.update(() if app is None else (app, qualified(namespace, app)))
         tasks = (self.tasks[task_id] for owner in owners for task_id in self.task_ids_by_app.get(owner, _NONE))
         return [task for task in tasks if self.selects(selector, task)]
@@ -600,7 +616,7 @@ class State(Struct, frozen=True, kw_only=True):
         return self.deployments.get(app.rollout)
 
     def list_deployments(self, app: str) -> list[Deployment]:
-        """Return the remembered deployments of `app`, and of earlier apps with its key, by id."""
+        """Return the retained deployments of `app`, including those of deleted apps with the same key, by id."""
         return [self.deployments[key] for key in self.find(lookups.DEPLOYMENTS_BY_APP, app)]
 
     def list_backup_schedules(self, volume: str) -> list[BackupSchedule]:
@@ -612,23 +628,23 @@ class State(Struct, frozen=True, kw_only=True):
         return [self.alerts[key] for key in self.find(lookups.ALERTS_BY_KIND, kind)]
 
     def is_on_standby(self, task: Task) -> bool:
-        """Return whether the task is one of the replicas on standby, which get no traffic."""
+        """Return whether the task is a standby replica, which gets no traffic."""
         app = self.apps.get(task.app)
         return app is not None and app.standby is not None and app.standby.revision == task.revision
 
     def view_as_endpoint(self, task: Task, service: str | None = None) -> Task:
-        """Return the task with the health that it has as an endpoint of `service`, by default of its app's own."""
+        """Return the task with its health as seen by `service`, which defaults to the app's own service."""
         if task.status.service_health is None:
             return task
         app = self.apps.get(task.app)
         return task.as_endpoint("" if service is None or app is None or service == app.service_name else service)
 
     def takes_traffic(self, task: Task, service: str | None = None) -> bool:
-        """Return whether the task is an endpoint of `service`, by default of its app's own, and so gets requests."""
+        """Return whether the task receives requests for `service`, which defaults to the app's own service."""
         return self.serves(self.view_as_endpoint(task, service)) and not self.is_on_standby(task)
 
     def serves(self, task: Task) -> bool:
-        """Return whether the task can answer requests. A task on a lost node cannot, whatever its last status was."""
+        """Return whether the task can serve requests. A task on a lost node cannot, whatever its last status was."""
         if not task.serving:
             return False
         node = None if task.node_id is None else self.nodes.get(task.node_id)
@@ -654,9 +670,9 @@ class State(Struct, frozen=True, kw_only=True):
         return None
 
     def find_contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
-        """Return the host ports and protocols among `ports` that a service or another app than `but` may publish.
+        """Return those (host port, protocol) pairs that a service, or an app other than `but`, may publish.
 
-        This is a quick test for thousands of ports, after which `find_publisher` is needed only for its results.
+        This is a fast pre-filter for thousands of ports. Only its results need to be checked with `find_publisher`.
         """
         wanted, owners = set(ports), self.app_by_host_port
         has_others = not set(map(owners.get, wanted)) <= {None, but}
@@ -668,11 +684,10 @@ class State(Struct, frozen=True, kw_only=True):
         return contested
 
     def _list_changing_specs(self, but: str) -> Iterator[tuple[str, AppSpec]]:
-        """Yield the old and new specs of all running deployments, except that of app `but`, with the names of their
-        apps."""
+        """Yield (app name, spec) for the old and new specs of all deployments in progress, except app `but`'s."""
         for name in sorted(name for name in self.changing_apps if name != but):
             deployment = self.find_deployment(self.apps[name])
-            # A change in place frees the old ports at once. Before level 5, they cannot differ.
+            # An in-place change frees the old ports immediately. Before level 5, it cannot change the ports.
             if deployment is None or (deployment.in_place and deployment.promoted and self.feature_level >= 5):
                 continue
             for revision in (deployment.old_revision, *deployment.new_revisions):
@@ -683,7 +698,7 @@ class State(Struct, frozen=True, kw_only=True):
         return {**BUILT_IN, **self.priority_classes}
 
     def priority(self, spec: AppSpec) -> int:
-        """Return the priority of the spec's replicas. A higher one goes first."""
+        """Return the scheduling priority of the spec's replicas. Higher values go first."""
         name = spec.priority_class or DEFAULT
         known = BUILT_IN.get(name) or self.priority_classes.get(name) or BUILT_IN[DEFAULT]
         return known.value
@@ -709,13 +724,13 @@ class State(Struct, frozen=True, kw_only=True):
 
 
 _ROWS_PER_PIECE = 100
-"""About 0.3 ms for large rows."""
+"""Rows freed per step: about 0.3 ms for large rows."""
 
 
 def free_in_pieces(holder: list[State]) -> Iterator[None]:
-    """Free the state in `holder`, which must have its last reference, some rows at each step.
+    """Free a state incrementally, yielding after each chunk of rows. `holder` must hold its last reference.
 
-    Freeing the whole state at once takes 0.1 s for 10,000 apps, during which nothing else can run.
+    Freeing the whole state at once would block the event loop for 0.1 s with 10,000 apps.
     """
     tables = [*holder[0].found_by.values(), *(table for table in astuple(holder.pop()) if isinstance(table, Map))]
     while tables:

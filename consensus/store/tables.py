@@ -1,4 +1,7 @@
-"""The tables that the fields of `State` declare, and what follows from their declarations."""
+"""The registry of the cluster state's tables, and generic lookups of a row's table and namespace.
+
+The registry is built from the `Table` annotations on the fields of `State`.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,12 @@ def _list_declared() -> Iterator[Table]:
 
 
 TABLES: Mapping[str, Table] = {table.name: table for table in _list_declared()}
-"""By name, in the order of snapshots. The specs of revisions (`State.specs`) have keys of two parts, and come last."""
+"""All tables by name, in snapshot order.
+
+`State.specs` is not included, because its keys have two parts. It comes last in snapshots.
+"""
 TABLE_OF: Mapping[type[Struct], Table] = {table.row: table for table in TABLES.values()}
-"""By the type of rows."""
+"""All tables by row type."""
 NAMESPACED_TABLES = frozenset(table.name for table in TABLES.values() if table.namespaced)
 """Names of the tables whose rows may be in a namespace."""
 _BY_KIND: Mapping[str, Table] = {table.kind: table for table in TABLES.values() if table.kind}
@@ -46,14 +52,16 @@ def get_row_table(kind: type[Struct]) -> Table:
 
 
 def find_namespace(state: State, table: str, key: str) -> str | None:
-    """Return the namespace of the row `key` of `table`; None: the row does not exist, or is in no namespace."""
+    """Return the namespace of the row `key` of `table`, or None if the row is missing or not namespaced."""
     declared = TABLES.get(table)
     return None if declared is None else _find_key_namespace(state, declared, key)
 
 
 def list_keys(state: State, table: str, *namespaces: str) -> list[str]:
-    """Return the sorted keys of the rows of `table` that are in `namespaces`. Raises KeyError for the tables of tasks,
-    runs and alerts."""
+    """Return the sorted keys of the rows of `table` that are in `namespaces`.
+
+    Raises `KeyError` for the tables of tasks, runs and alerts.
+    """
     if table == "stack_backups":
         return sorted(name for name in set(namespaces) if name in state.stack_backups)
     if table == "backup_schedules":
@@ -62,12 +70,15 @@ def list_keys(state: State, table: str, *namespaces: str) -> list[str]:
 
 
 def list_labelled(state: State, table: str, namespace: str, label: str, value: str) -> list[Any]:
-    """Return the rows of `table` in `namespace` whose `label`, one of the cluster's own, has `value`, by key."""
+    """Return the rows of `table` in `namespace` whose `label` has `value`, sorted by key.
+
+    Works only for labels that start with `hivemind.`.
+    """
     return [getattr(state, table)[key] for key in state.find(lookups.BY_LABEL[table], (namespace, label, value))]
 
 
 def list_keys_by_name(state: State, table: str, name: str) -> list[str]:
-    """Return the sorted keys of the rows of one of the tables with names that are called `name` in any namespace."""
+    """Return the sorted keys of the rows of `table` that are called `name`, in any namespace."""
     return sorted([*([name] if name in getattr(state, table) else []), *state.find(lookups.BY_BARE_NAME[table], name)])
 
 

@@ -1,6 +1,7 @@
-"""How much each namespace and tenant uses, by the specs of its rows. Pure.
+"""Pure functions that compute the resource usage of namespaces and tenants, for quota checks.
 
-Quotas are about specs, not about containers, so a rolling update, a rescheduled replica or a lost node changes no use.
+Usage is computed from specs, not from running containers. So a rolling update, a rescheduled replica or a lost node
+does not change it.
 """
 
 from __future__ import annotations
@@ -19,21 +20,24 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 
 TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
-"""The tables whose rows count."""
+"""The tables whose rows count against quotas."""
 
 
 def use_of_tenant(state: State, tenant: Tenant) -> Use:
-    """Return the use of its namespaces and of its previews. Each volume counts once: see `mirror_quota`."""
+    """Return the total usage of a tenant's namespaces and of its pull request previews.
+
+    Each volume counts once, regardless of its mirrors: see `mirror_quota`.
+    """
     used = sum((state.use_by_namespace.get(name, NOTHING) for name in tenant.namespaces), NOTHING)
     previews = (state.tenants[key] for key in state.find(lookups.TENANTS_BY_PAYER, tenant.id))
     return sum((use_of_tenant(state, each) for each in previews), used.with_defaults(tenant.defaults))
 
 
 def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
-    """Return the tenant of `namespace`, if it has a quota of CPU or memory.
+    """Return the tenant of `namespace` if it has a CPU or memory quota, and otherwise None.
 
-    Builds and runs of pipelines count for no quota, because a full one would stop them. Such a tenant has one of each
-    at a time instead.
+    Builds and pipeline runs do not count against quotas, because a full quota would block them. Instead, such a tenant
+    is limited to one build and one run at a time.
     """
     tenant = state.find_tenant(namespace)
     tenant = tenant and state.tenants.get(tenant.payer, tenant)
@@ -43,7 +47,7 @@ def find_limited_tenant(state: State, namespace: str) -> Tenant | None:
 
 
 def describe_overdraft(state: State, namespace: str, more: Use) -> str:
-    """Return which quotas of its tenant `namespace` would exceed by using `more`, in words; "" if none."""
+    """Describe the tenant quotas that `namespace` would exceed by using `more`, or return "" if it fits."""
     tenant = state.find_tenant(namespace)
     if tenant is None:
         return ""
@@ -55,17 +59,16 @@ def describe_overdraft(state: State, namespace: str, more: Use) -> str:
 
 
 def use_by_namespace(state: State) -> Map[str, Use]:
-    """Return the index of a state, from its rows alone."""
+    """Compute the usage of every namespace from scratch."""
     rows = ((table, key) for table in sorted(TABLES) for key in getattr(state, table))
     uses = run_steps(compute_changed_uses(State(), state, rows))
     return Map({namespace: use for namespace, use in uses.items() if use != NOTHING})
 
 
 def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, str]]) -> Steps[dict[str, Use]]:
-    """Return the uses in `after` of the namespaces of `rows`, as (table, key), that are all rows that differ from
-    `before`.
+    """Return the new usage of each namespace affected by a change from `before` to `after`.
 
-    A step for each row, because a batch may write hundreds.
+    `rows` must list every changed row, as (table, key). Yields after each row, because a batch may write hundreds.
     """
     changed: dict[str, Use] = {}
     for table, key in rows:
@@ -80,7 +83,7 @@ def compute_changed_uses(before: State, after: State, rows: Iterable[tuple[str, 
 
 
 def use_of_row(state: State, table: str, key: str) -> tuple[str, Use]:
-    """Return the namespace of a row, and what it uses; nothing if the row does not exist."""
+    """Return a row's namespace and usage. The usage is zero if the row does not exist."""
     match getattr(state, table).get(key):
         case App() as app:
             return app.spec.namespace, _compute_app_use(state, app)
@@ -97,14 +100,14 @@ def use_of_row(state: State, table: str, key: str) -> tuple[str, Use]:
 
 
 def compute_volume_use(volume: Volume) -> Use:
-    """Return what one copy of a local volume uses."""
+    """Return the usage of one copy of a local volume."""
     return Use(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
 
 
 def _compute_app_use(state: State, app: App) -> Use:
-    """Return the second set of replicas of a blue-green deployment counts, the surge of a rolling update does not.
+    """Return an app's usage, counting both sides of a blue-green deployment but not a rolling update's surge.
 
-    A deployment counts as a whole from its begin, so that no step of it can exceed a quota.
+    A deployment counts in full from its start, so that none of its steps can exceed a quota.
     """
     own = _compute_revision_use(state, app, app.revision).times(app.spec.replicas)
     deployment = state.find_deployment(app)
@@ -131,7 +134,7 @@ def _compute_revision_use(state: State, app: App, revision: int) -> Use:
 
 
 def _compute_job_use(state: State, job: Job) -> Use:
-    """Return a job with a schedule always counts, another one while it runs."""
+    """Return a job's usage. A scheduled job always counts; any other job counts only while it runs."""
     scheduled = job.spec.schedule is not None and not job.spec.suspended
     return compute_run_use(job).times(max(count_active_runs(state, job), scheduled))
 
@@ -141,13 +144,13 @@ def count_active_runs(state: State, job: Job) -> int:
 
 
 def compute_run_use(job: Job) -> Use:
-    """Return the use of one run of the job."""
+    """Return the usage of one run of the job."""
     policy = job.spec.policy
     return use_of_replica(job.spec).times(min(policy.parallelism, policy.completions))
 
 
 def list_counted_rows(before: State, after: State, written: Iterable[tuple[str, object]]) -> Iterator[tuple[str, str]]:
-    """Yield the rows whose use may change when the rows `written` do."""
+    """Yield the rows whose usage may be affected by changes to the rows in `written`."""
     for table, key in written:
         if table in TABLES:
             yield table, str(key)

@@ -1,6 +1,7 @@
-"""Every timestamp in the replicated state, and what happens to it after a clock was ahead. Pure.
+"""Classifies every timestamp in the cluster state, so that they can be corrected after a clock ran ahead.
 
-`RewindTimes` and `RewindWaits` are applied by this table, so a released entry may change only with a new feature level.
+The `RewindTimes` and `RewindWaits` commands are applied according to this classification. They must have the same
+effect on all nodes, so a released classification may change only with a new feature level.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from consensus.store.tables import TABLES
 
 
 class Use(enum.Enum):
-    """What depends on a field. See `consensus.apply.clock` for the first five."""
+    """The purpose of a timestamp field. `consensus.apply.clock` explains how the first five are corrected."""
 
     EVENT = enum.auto()
     """When something happened. It orders rows, or starts their retention."""
@@ -28,13 +29,13 @@ class Use(enum.Enum):
     DEADLINE = enum.auto()
     """When a lockout, a backoff or a grace period ends."""
     EXPIRY = enum.auto()
-    """When a credential ends, which was chosen at its `created_at_s`."""
+    """When a credential expires, as chosen at its `created_at_s`."""
     SCHEDULE = enum.auto()
-    """Up to when a schedule has been handled."""
+    """The time up to which a schedule has been processed."""
     IDENTITY = enum.auto()
-    """It is also on disks, or in names, commands or signatures, and so stays, even if it is in the future."""
+    """A time that also appears on disks, or in names, commands or signatures. It is never corrected."""
     RECORD = enum.auto()
-    """It describes something outside the state, such as a backup or a certificate, and stays as it is."""
+    """A time that describes something external, such as a backup or a certificate. It is never corrected."""
     DURATION = enum.auto()
     """Not a timestamp."""
 
@@ -70,11 +71,11 @@ _FIELDS: Mapping[Use, str] = {
     Use.DURATION: "lag_s long_lease_s max_loss_s most_lost_s retry_delay_s sync_interval_s timeout_s",
 }
 USES: Mapping[str, Use] = {name: use for use, names in _FIELDS.items() for name in names.split()}
-"""By ``Struct.field``, or by ``field`` for all other structs."""
+"""The purpose of each field, keyed by ``Struct.field``, or by ``field`` as the default for all structs."""
 _CORRECTED = (Use.EVENT, Use.WAIT, Use.DEADLINE, Use.EXPIRY)
 
 Change = Callable[[Any, Use, float], float]
-"""Gets a struct, and the use and value of one of its fields. Returns the new value."""
+"""A correction function. Takes a struct and one field's purpose and value, and returns the new value."""
 
 
 def find_use(kind: type[Struct], field: str) -> Use | None:
@@ -86,13 +87,13 @@ def list_rows(state: State) -> Iterator[tuple[str, Struct]]:
     if state.cluster is not None:
         yield "cluster", state.cluster
     for table in TABLES.values():
-        # The first look at a row type is slow, and most tables are empty.
+        # Inspecting a row type is slow the first time, and most tables are empty, so check the rows first.
         if (rows := getattr(state, table.name)) and _list_fields(table.row):
             yield from ((table.name, row) for row in rows.values())
 
 
 def change_times(value: Any, change: Change) -> Any:
-    """Apply `change` to the timestamps to correct in a row or a part of one. Returns `value` itself if none differs."""
+    """Recursively apply `change` to the correctable timestamps in `value`. Return `value` itself if none change."""
     if isinstance(value, Struct):
         changes = {}
         for name, use in _list_fields(type(value)):
@@ -114,7 +115,7 @@ def change_times(value: Any, change: Change) -> Any:
 
 @cache
 def _list_fields(kind: type[Struct]) -> list[tuple[str, Use | None]]:
-    """Return the fields to correct with their uses, and with None those that may contain such fields."""
+    """Return a struct's correctable fields with their purpose, and fields that may nest such fields with None."""
     found: list[tuple[str, Use | None]] = []
     for field in msgspec.structs.fields(kind):
         if (use := find_use(kind, field.name)) in _CORRECTED:

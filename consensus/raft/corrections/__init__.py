@@ -1,18 +1,19 @@
-"""This project's implementation of the Raft protocol, one module per part.
+"""Hivemind's implementation of the Raft protocol, as mixins on the PySyncObj library.
 
-Most modules replace PySyncObj's version of their part. `fan_out`, `transfer` and `relaying` add features that it lacks.
+Most modules replace PySyncObj's version of one part of the protocol. `fan_out`, `transfer` and `relaying` add features
+that it lacks.
 
-Each module has a subclass of `Library` that overrides the few private methods concerned. `core.Core` combines them, and
-passes each message to the correction that handles it.
+Each module defines a subclass of `Library` that overrides a few private methods. `core.Core` combines these mixins, and
+dispatches each message to the mixin that handles it.
 
-- `elections`: pre-votes, terms in all replies, adaptive timeouts, and who leads.
+- `elections`: pre-votes, terms in all replies, adaptive timeouts, and tracking of the leader.
 - `log_matching`: a follower truncates its log only on a conflict, and commits only verified entries.
-- `replication`: the leader keeps one exchange in flight to each follower.
+- `replication`: the leader keeps one request in flight to each follower.
 - `fan_out`: the leader replicates to learners in rounds, outside the commit path.
 - `commitment`: the leader counts its own entries once they are durable, and steps down without a quorum.
-- `transfer`: leadership passes to another voter on request.
+- `transfer`: leadership transfer to another voter.
 - `relaying`: voters relay messages around broken links.
-- `applying`: each committed entry is applied once, whatever its handler raises.
-- `membership`: one change of the voters at a time, derived from the log.
-- `compaction`: snapshots that keep the log's tail and do not block the loop.
+- `applying`: each committed entry is applied exactly once, even if its handler raises.
+- `membership`: one voter change at a time, with the voter set derived from the log.
+- `compaction`: snapshots that keep the log's tail and do not block the event loop.
 """

@@ -1,7 +1,8 @@
-"""Apply each committed entry once, in slices of time, and survive errors of the state machine and of callbacks.
+"""Applies committed Raft entries to the state machine exactly once, within a time budget per tick.
 
-Stock PySyncObj retries a replicated method that raises for ever, which stops the cluster. It applies an entry twice if
-the callback raises, and it applies all committed entries in one go.
+Exceptions from the state machine and from callbacks are logged and do not stop the log. Stock PySyncObj retries a
+replicated method that raises forever, which stalls the cluster. It applies an entry twice if the callback raises, and
+it applies all committed entries without yielding.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _log = structlog.get_logger()
 
 
 class Applying(Library):
-    """Applies committed entries to the state machine, except while `applying_held`: its state is being replaced."""
+    """Mixin that applies committed entries. Paused by `applying_held` while the state is being replaced."""
 
     def __init__(self, **parts: Any) -> None:
         self.applying_held = False
@@ -28,7 +29,7 @@ class Applying(Library):
         super().__init__(**parts)
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Apply entries for one slice of time. Sets `wants_pump` if more are committed."""
+        """Apply entries within one time budget. Sets `wants_pump` to request another tick if entries remain."""
         # The library's properties for the two indexes would cost two calls for each entry.
         clock, waiting = self.clock, self._SyncObj__commandsWaitingCommit
         end_s = clock() + self.settings.apply_slice_s
@@ -57,15 +58,15 @@ class Applying(Library):
         return False
 
     def forget_waiting(self, index: int) -> None:
-        """Answer the proposals up to `index`, which a snapshot skipped: this node cannot tell their outcome."""
-        # It began with the replaced state.
+        """Fail the proposals up to `index` with an unknown outcome, because a snapshot skipped their entries."""
+        # A partly applied entry was based on the replaced state, so discard it.
         self._unfinished = None
         for waiting in [i for i in self._SyncObj__commandsWaitingCommit if i <= index]:
             for _, callback in self._SyncObj__commandsWaitingCommit.pop(waiting):
                 self.answer(callback, None, FAIL_REASON.UNKNOWN_OUTCOME)
 
     def answer(self, callback: Callback | None, result: Any, reason: int) -> None:
-        """Call `callback` and log what it raises: the entry counts as applied either way."""
+        """Call a proposal's callback, logging any exception. The entry counts as applied either way."""
         if callback is None:
             return
         try:

@@ -1,7 +1,9 @@
-"""The leader counts its own copy of an entry only after fdatasync, and leads only while a quorum answers.
+"""Raft commit rule and check-quorum on the leader.
 
-Stock PySyncObj counts the leader's copy as soon as it is in memory, and leads for 30 s without a quorum.
-Commitment rule: Raft paper, section 5.4.2; check-quorum: Ongaro's dissertation, section 6.2.
+The leader counts its own copy of an entry only after fdatasync, and steps down if no quorum responds. Stock PySyncObj
+counts the leader's copy as soon as it is in memory, and keeps leading for 30 s without a quorum.
+
+Commit rule: Raft paper, section 5.4.2. Check-quorum: Ongaro's dissertation, section 6.2.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ class Commitment(Library):
         super().__init__(**parts)
 
     def advance_commit(self) -> None:
-        """Commit what a majority of the voters has durably, if the newest entry of it is of the current term."""
+        """Commit up to the highest entry that is durable on a majority, if that entry is from the current term."""
         if not self._isLeader():
             return
         indexes = [self._SyncObj__raftMatchIndex.get(node, 0) for node in self._SyncObj__otherNodes]
@@ -32,7 +34,7 @@ class Commitment(Library):
             self._SyncObj__raftCommitIndex = agreed
 
     def check_quorum(self) -> None:
-        """Step down when no quorum has answered lately, or when this node's removal as a voter is committed."""
+        """Step down if no quorum has responded recently, or if this node's removal as a voter is committed."""
         if not self._isLeader():
             return
         if not self.is_voter() and self.voter_history.latest_index <= self.raftCommitIndex:
@@ -48,12 +50,12 @@ class Commitment(Library):
             self.step_down(self.raftCurrentTerm, "no quorum responds")
 
     def answers(self, node: Node) -> bool:
-        """Whether `node` answered this leader within `leader_fallback_s`."""
+        """Return whether `node` has responded to this leader within `leader_fallback_s`."""
         progress = self.progress.get(node)
         return progress is not None and self.clock() - progress.heard_s < self.settings.leader_fallback_s
 
     def most_advanced_voter(self) -> Node | None:
-        """The connected voter with the longest log."""
+        """Return the connected voter with the longest log, or None."""
         voters = self._SyncObj__otherNodes & self._SyncObj__connectedNodes
         return max(voters, key=lambda node: (self._SyncObj__raftMatchIndex[node], node.id), default=None)
 

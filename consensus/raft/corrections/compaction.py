@@ -1,8 +1,10 @@
-"""Snapshots that keep the log's tail, do not block the event loop, and detect damage.
+"""Raft log compaction: takes snapshots, and installs snapshots received from the leader.
+
+Snapshots keep the log's tail, do not block the event loop, and are checked for corruption. The event loop captures the
+state, and a worker thread encodes and writes it.
 
 Stock PySyncObj drops the whole journal at the next start if the snapshot is newer than the journal's first entry, and
-so loses acknowledged entries. It starts empty if the snapshot cannot be read, and it blocks or forks to write one. Here
-the event loop freezes the state, and a worker thread encodes and writes it.
+so loses acknowledged entries. It starts empty if the snapshot cannot be read, and it blocks or forks to write one.
 """
 
 from __future__ import annotations
@@ -25,13 +27,13 @@ _log = structlog.get_logger()
 
 
 async def _free_in_pieces(replaced: Iterable[object]) -> None:
-    """Free a replaced state piece by piece, with a checkpoint after each."""
+    """Free a replaced state in chunks, yielding to the event loop after each."""
     for _ in replaced:
         await trio.lowlevel.checkpoint()
 
 
 class Compaction(Library):
-    """Makes snapshots, and receives and installs those of the leader. `Replication` sends them."""
+    """Mixin that takes snapshots, and receives and installs the leader's. `Replication` sends them."""
 
     def __init__(self, **parts: Any) -> None:
         self.snapshot_lock: AbstractAsyncContextManager[Any] = trio.Lock()
@@ -40,9 +42,9 @@ class Compaction(Library):
         self._installing = False
         self._making = False
         self.start_soon: Callable[..., None] | None = None
-        """Starts a background task in the driver's nursery; None until the driver runs."""
+        """Starts a background task in `RaftNode`'s nursery. None until the node runs."""
         self.image_failed: Callable[[str], None] = lambda reason: None
-        """Called when the state machine finds its own state damaged while it makes a snapshot."""
+        """Called if the state machine finds its state corrupt while taking a snapshot."""
         super().__init__(**parts)
 
     def compact_if_due(self) -> None:
@@ -62,7 +64,7 @@ class Compaction(Library):
         self.start_soon(self._make_snapshot, self.applied_header(), self.fsm.image())
 
     def applied_header(self) -> SnapshotHeader:
-        """The header for a snapshot of the current state."""
+        """Return the header for a snapshot of the currently applied state."""
         applied = self.raftLastApplied
         return SnapshotHeader(applied, self.journal.at(applied).term, self.voter_history.at(applied))
 
@@ -98,7 +100,7 @@ class Compaction(Library):
 
     def on_snapshot_chunk(self, node: Node, message: Message) -> None:
         """Store the leader's chunk, and install the snapshot after the last one."""
-        # A chunk verifies no entry of this log, so its commit index must not count.
+        # A chunk verifies no log entries, so ignore its commit index.
         self.follow_leader(node, message, 0)
         if self._installing:
             return
@@ -119,7 +121,10 @@ class Compaction(Library):
             self.start_soon(self._install, receiving, node, message)
 
     def _write_chunk(self, index: int, message: Message) -> SnapshotReceiving:
-        """Raises OSError if the disk is full. The leader sends the chunk again later."""
+        """Write a chunk to the incoming snapshot.
+
+        Raises `OSError` if the disk is full. The leader resends the chunk later.
+        """
         receiving = self._receiving
         if receiving is None or receiving.index != index or receiving.size_bytes != message["size"]:
             self._drop_receiving()
@@ -157,7 +162,7 @@ class Compaction(Library):
         await _free_in_pieces(replaced)
 
     async def replace_state(self, path: Path) -> int:
-        """Replace state and snapshot by the snapshot file `path`. Returns its index.
+        """Replace the state and the stored snapshot with the snapshot file `path`, and return its index.
 
         The caller must set `applying_held` meanwhile.
 
@@ -178,9 +183,9 @@ class Compaction(Library):
     def _adopt(
         self, header: SnapshotHeader, put_in_place: Callable[[], Iterable[object]], *, replacing: bool = False
     ) -> Iterable[object]:
-        """Continue from a snapshot that is already on disk, and keep the entries of the log that follow it.
+        """Switch to a snapshot that is already on disk, keeping the log entries that follow it.
 
-        Returns the pieces of the replaced state.
+        Returns the chunks of the replaced state, for the caller to free.
         """
         log = self.journal
         self.snapshots.header = header

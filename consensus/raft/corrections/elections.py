@@ -1,11 +1,12 @@
-"""Elections that do not disturb a working cluster: pre-votes, followers that stay with their leader, terms in replies.
+"""Raft leader election with pre-vote, leader stickiness, and timeouts that adapt to slow disks.
 
-In stock PySyncObj a returning node drives the term up by eleven, a refused candidate gets no reply, and a repeated vote
-counts twice. The pre-vote follows Ongaro's dissertation, section 9.6, and etcd's raft.
+The goal is that elections never disrupt a working cluster. In stock PySyncObj, a returning node drives the term up by
+eleven, a rejected candidate gets no reply, and a repeated vote counts twice. The pre-vote follows Ongaro's
+dissertation, section 9.6, and etcd's raft.
 
-The timing adapts to disks and to the network. No timeout runs while this node syncs its term and vote, and the next one
-is extended by the time that this took, because the other voters need about as long. Timeouts also double with each
-term that ends without a leader. So elections are quick on fast disks, and end on any disk.
+The election timeout is suspended while this node syncs its term and vote to disk. The next timeout is extended in
+proportion to that sync, because the other voters need about as long. Timeouts also double with each term that ends
+without a leader. So elections are quick on fast disks, and still complete on slow ones.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from ..library_types import CANDIDATE, FOLLOWER, Message, Node
 _log = structlog.get_logger()
 _MAX_DOUBLINGS = 3
 _SYNC_ALLOWANCE = 1.5
-"""How many times the duration of its own sync a node waits for the others' syncs."""
+"""Extra wait for the other voters' syncs, as a multiple of this node's own sync time."""
 _MAX_ALLOWANCE_S = 10.0
-"""A disk that was full, or a process that was stopped, says nothing about the others."""
+"""Cap on that wait: a sync delayed by a full disk or a paused process says nothing about other voters."""
 
 
 class Elections(Library):
-    """Decides whether this node follows, campaigns or leads."""
+    """Mixin that moves this node between the follower, candidate and leader roles."""
 
     def __init__(self, **parts: Any) -> None:
         clock = parts["clock"]
@@ -35,14 +36,14 @@ class Elections(Library):
         self._timeout_s: float = parts["config"].election_timeout_max_s
         self._deadline_s: float = clock() + self._timeout_s
         self._pre_votes: set[str] | None = None
-        """The voters that would vote for this node; None while it does not ask."""
+        """The voters that granted a pre-vote, or None if no pre-vote is in progress."""
         self._votes: set[str] = set()
         self._suspicion_s: float | None = None
-        """When to ask for votes because the leader has refused a redial; infinite once this node has asked."""
+        """When to start an early pre-vote because the leader refused a reconnection. Infinite once started."""
         self._syncing: object | None = None
-        """Identifies the term and vote of an election, while they are being synced."""
+        """A token for the term and vote that are being synced to disk, or None."""
         self._undisturbed_until_s = 0.0
-        """Until when the current election needs no successor, because other voters may still be syncing."""
+        """The time before which no new election should start, because other voters may still be syncing."""
         self._leaderless_terms = 0
         self.elections = 0
         super().__init__(**parts)
@@ -53,7 +54,7 @@ class Elections(Library):
         return self.clock() - self._contact_s
 
     def elect(self) -> None:
-        """Forget a silent leader, and ask for votes after the election timeout. Does nothing at the leader."""
+        """Forget a silent leader, and start an election after the timeout. Does nothing on the leader."""
         if self._isLeader():
             return
         if self._SyncObj__raftLeader is not None and self.contact_age_s > self.settings.leader_fallback_s:
@@ -72,23 +73,24 @@ class Elections(Library):
             self._ask_pre_votes()
 
     def suspect_leader(self) -> None:
-        """Ask for votes before the timeout, because the leader has refused a redial, as when its process is killed.
+        """Schedule an early election because the leader refused a reconnection, as when its process was killed.
 
-        Voters that still have their link refuse. The others ask in turn, so that they do not split the vote.
+        Voters that are still connected to the leader reject the pre-vote. The others are staggered by node id, so that
+        they do not split the vote.
         """
         leader = self._getLeader()
         turn = sum(voter < self.node_id and voter != leader.id for voter in self.voter_history.latest)
         self._suspicion_s = self.clock() + (turn + 0.25) * self.settings.heartbeat_s / 2
 
     def next_election_s(self) -> float:
-        """The time at which `elect` must run next unless a leader is heard before; infinite if it need not run."""
+        """Return when `elect` must next run unless the leader makes contact, or infinity if it need not run."""
         campaign_s = min(self._deadline_s, self._suspicion_s or math.inf) if self._may_campaign() else math.inf
         if self._SyncObj__raftLeader is None:
             return campaign_s
         return min(campaign_s, self._contact_s + self.settings.leader_fallback_s)
 
     def campaign(self, *, transfer: bool) -> None:
-        """Begin a new term and ask for votes. `transfer`: the leader itself asked for this election."""
+        """Start a new term and request votes. `transfer` is true if the leader asked for this election."""
         self.elections += 1
         self._pre_votes = None
         self._set_deadline()
@@ -105,7 +107,7 @@ class Elections(Library):
         if self._isLeader():
             _log.info("raft_stepped_down", node_id=self.node_id, term=self.raftCurrentTerm, why=why)
             self.transport.forget_learners()
-            # It heard a quorum at most `leader_fallback_s` ago: otherwise it would have stepped down before.
+            # This node heard from a quorum within `leader_fallback_s`, or it would have stepped down earlier.
             self._contact_s = max(self._contact_s, self.clock() - self.settings.leader_fallback_s)
         if self._isLeader() or term > self.raftCurrentTerm:
             self._SyncObj__raftLeader = None
@@ -114,10 +116,13 @@ class Elections(Library):
         self._SyncObj__setState(FOLLOWER)
         self._set_deadline()
 
-    # Messages of a leader.
+    # Messages from a leader.
 
     def accept_leader(self, node: Node, message: Message) -> bool:
-        """Whether `message` is from the current term's leader. Sends the current term to a leader of an older one."""
+        """Accept the sender as leader and reset the election timer, unless its term is stale.
+
+        For a stale term, reply with the current term and return False.
+        """
         if message["term"] < self.raftCurrentTerm:
             self.transport.send(node, {"type": "stale", "term": self.raftCurrentTerm})
             return False
@@ -131,15 +136,18 @@ class Elections(Library):
         return True
 
     def follow_leader(self, node: Node, message: Message, verified_index: int) -> None:
-        """Let the library note the leader and its commit index, the latter only up to `verified_index`."""
+        """Record the leader and its commit index in PySyncObj, capping the index at `verified_index`."""
         commit_index = min(message.get("commit_index", 0), verified_index)
         self.pass_to_library(node, {"type": "append_entries", "term": message["term"], "commit_index": commit_index})
 
-    # Messages of elections.
+    # Election messages.
 
     def on_pre_vote(self, node: Node, message: Message) -> None:
-        """Say whether this node would vote for `node`. A refusal during an election would make `node` sync the new
-        term, and delay its vote, so there is no response then."""
+        """Respond to a pre-vote request with whether this node would vote for `node`.
+
+        There is no response during an election: a rejection would make `node` sync the new term, which would delay its
+        vote.
+        """
         if self._syncing is not None or self.clock() < self._undisturbed_until_s:
             return
         term = message["term"]
@@ -148,7 +156,7 @@ class Elections(Library):
         self.transport.send(node, answer)
 
     def on_pre_vote_answer(self, node: Node, message: Message) -> None:
-        """Campaign when a quorum would vote for this node."""
+        """Count a pre-vote response, and start a real election once a quorum has granted its pre-vote."""
         if not message["granted"]:
             if message["current"] > self.raftCurrentTerm and not self._isLeader():
                 self.step_down(message["current"], "a newer term exists")
@@ -176,7 +184,7 @@ class Elections(Library):
             self.transport.send(node, {"type": "response_vote", "term": term})
 
     def on_vote(self, voter: str, term: int) -> None:
-        """Count a vote, and lead with a quorum of them.
+        """Count a vote, and become leader on reaching a quorum.
 
         This node's own vote counts once it is durable. Otherwise a sole voter could lead the same term again after a
         crash.
@@ -190,7 +198,7 @@ class Elections(Library):
                 self._SyncObj__onBecomeLeader()
 
     def on_stale(self, message: Message) -> None:
-        """Step down if this node's last message was of an older term."""
+        """Step down if a peer reports a newer term in response to one of this node's messages."""
         if message["term"] > self.raftCurrentTerm:
             self.step_down(message["term"], "a newer term exists")
 
@@ -200,7 +208,7 @@ class Elections(Library):
             self.campaign(transfer=True)
 
     def _SyncObj__generateRaftTimeout(self) -> float:
-        """For the library's own deadline, which this package does not read."""
+        """Return the election timeout for PySyncObj's own deadline, which this package ignores."""
         return self._timeout_s
 
     def _store_vote(self, term: int, voted_for: str | None) -> None:
@@ -228,9 +236,10 @@ class Elections(Library):
         return self._syncing is None and not self.storage_full and self._may_lead()
 
     def _may_lead(self) -> bool:
-        """Whether this node is a voter, or was one before an entry that may not be committed yet.
+        """Return whether this node is a voter, or its removal may still be uncommitted.
 
-        It may be the only node that has that entry: then no other node can be elected (Ongaro's dissertation, 4.2.2).
+        In the second case it may be the only node that has the removal entry, and then no other node can be elected
+        (Ongaro's dissertation, 4.2.2).
         """
         history = self.voter_history
         if self.is_voter():
@@ -239,7 +248,7 @@ class Elections(Library):
         return history.latest_index > known_committed and self.node_id in history.at(history.latest_index - 1)
 
     def _set_deadline(self) -> None:
-        """Begin a new random election timeout. The many heartbeats keep the timeout and only move its deadline."""
+        """Draw a new random election timeout. For speed, heartbeats reuse the timeout and only move the deadline."""
         settings = self.settings
         # One split vote is bad luck. More of them mean that the timeout is too short.
         stretch = 2 ** min(_MAX_DOUBLINGS, max(0, self._leaderless_terms - 1))

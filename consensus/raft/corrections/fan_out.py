@@ -1,8 +1,10 @@
-"""The leader replicates to learners outside the commit path: in rounds, and for one slice of time in each tick.
+"""Replicates the Raft log to learners (non-voting nodes) in rounds, outside the commit path.
 
-Stock PySyncObj sends each entry to every learner in the step that appends it, sends the news of its commit separately,
-and looks at all learners after each answer. With 300 learners this cost the leader 28 ms a write. Here learners get
-only committed entries, in one message with the commit index, and entries that arrive during a round wait for the next.
+Learners get only committed entries, in one message together with the commit index. Entries committed during a round
+wait for the next round, and each tick spends a limited time on learners.
+
+Stock PySyncObj sends each entry to every learner in the step that appends it, sends its commit separately, and scans
+all learners after each response. With 300 learners, that cost the leader 28 ms per write.
 """
 
 from __future__ import annotations
@@ -19,18 +21,21 @@ _ROUNDS_A_HEARTBEAT = 4
 
 
 class FanOut(Replication):
-    """Replicates to learners. Acts only at the leader."""
+    """Mixin that replicates to learners. Acts only on the leader."""
 
     def __init__(self, **parts: Any) -> None:
         self._round: deque[Node] = deque()
-        """The learners that this round has still to serve."""
+        """The learners still to be served in this round."""
         self._round_began_s = -math.inf
         self._round_commit = 0
         """The commit index when the round began; later commits wait for the next round."""
         super().__init__(**parts)
 
     def replicate_to_learners(self) -> None:
-        """Continue the round for one slice of time, or begin one if it is due. Sets `wants_pump` if some remain."""
+        """Continue the current round within one time budget, or start a round if one is due.
+
+        Sets `wants_pump` to request another tick if learners remain.
+        """
         now_s = self.clock()
         if not self._round and now_s >= self.next_round_s():
             self._round_began_s, self._round_commit = now_s, self.raftCommitIndex
@@ -45,7 +50,7 @@ class FanOut(Replication):
                 return
 
     def next_round_s(self) -> float:
-        """When the next round may begin: soon after a commit, otherwise a fraction of the heartbeat later."""
+        """Return when the next round may start: soon after a commit, otherwise after a fraction of a heartbeat."""
         learners = len(self._SyncObj__readonlyNodes)
         if not learners:
             return math.inf

@@ -1,8 +1,11 @@
-"""A follower cuts its log only on a conflict, and commits only entries that the same message verified.
+"""The follower's side of Raft's AppendEntries (Raft paper, section 5.3 and figure 2).
 
-Stock PySyncObj cuts the log after `prevLogIdx` on every append, even entries that are applied. Snapshot messages and
-bare heartbeats advance its commit index over entries that were never compared with the leader's. Both lost acknowledged
-writes on all nodes after a SIGSTOP of the leader. Raft paper, section 5.3 and figure 2.
+A follower truncates its log only on a conflict, and commits only entries that the same message verified against the
+leader's log.
+
+Stock PySyncObj truncates the log after `prevLogIdx` on every append, even applied entries. Its snapshot messages and
+bare heartbeats advance the commit index over entries that were never compared with the leader's. Both bugs lost
+acknowledged writes on all nodes after a SIGSTOP of the leader.
 """
 
 from __future__ import annotations
@@ -16,11 +19,11 @@ from ..record import Entry
 
 
 class LogMatching(Library):
-    """Handles the leader's appends at a follower."""
+    """Mixin that handles the leader's appends on a follower."""
 
     def __init__(self, **parts: Any) -> None:
         self._answered_exchange = 0
-        """The exchange of the append that is being handled."""
+        """The request number of the append being handled, to be echoed in the response."""
         self._has_objected = False
         super().__init__(**parts)
 
@@ -35,7 +38,7 @@ class LogMatching(Library):
         previous, previous_term = message["prevLogIdx"], message["prevLogTerm"]
         entries = [Entry(*entry) for entry in message["entries"]]
         if previous < log.first.index:
-            # This log begins later because of a snapshot. Its first entry is committed, so the leader has the same one.
+            # Compaction removed that entry. The log's first entry is committed, so the leader has the same one.
             previous, previous_term = log.first.index, log.first.term
             entries = [entry for entry in entries if entry.index > previous]
         if not log.holds(previous) or log.at(previous).term != previous_term:
@@ -45,7 +48,7 @@ class LogMatching(Library):
         verified = previous
         while entries and log.holds(verified + 1) and log.at(verified + 1).term == entries[0].term:
             if log.at(verified + 1).command != entries[0].command:
-                # A sole voter whose disk was put back leads the same terms again, with other entries.
+                # A sole voter whose disk was restored to an older state reuses the same terms for different entries.
                 self._object(node, verified + 1)
                 return
             verified += 1
@@ -65,7 +68,7 @@ class LogMatching(Library):
         self.pass_to_library(node, message)
 
     def _object(self, node: Node, index: int) -> None:
-        """Tell the leader that it would replace the entry `index`. Raises LogDiverged when it tries again."""
+        """Report to the leader that its log has diverged at entry `index`. Raises `LogDiverged` the second time."""
         if self._has_objected:
             raise LogDiverged(node.id, index, self.snapshots.path.parent)
         self._has_objected = True
@@ -73,7 +76,7 @@ class LogMatching(Library):
         self.transport.send(node, answer | {"exchange": self._answered_exchange})
 
     def _retry_from(self, previous: int) -> int:
-        """The index that the leader should try next: the end of this log, or the first entry of a conflicting term."""
+        """Return the index the leader should try next: just past this log, or the start of the conflicting term."""
         log = self.journal
         if not log.holds(previous):
             return log.last.index + 1
@@ -85,7 +88,7 @@ class LogMatching(Library):
     def _SyncObj__sendNextNodeIdx(
         self, node: Node, reset: bool = False, nextNodeIdx: int | None = None, success: bool = False
     ) -> None:
-        """Send the library's answer to an append, with the number of the exchange that it answers."""
+        """Send the response to an append, adding the request's number to PySyncObj's fields."""
         next_index = self.journal.last.index + 1 if nextNodeIdx is None else nextNodeIdx
         answer = {"type": "next_node_idx", "next_node_idx": next_index, "reset": reset, "success": success}
         if reset:

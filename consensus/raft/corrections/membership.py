@@ -1,8 +1,8 @@
-"""One change of the voters at a time, and a voter set that follows the log.
+"""Raft membership changes: one voter at a time, with the voter set derived from the log.
 
-In stock PySyncObj the check for a change in flight is dead code, changes are made and undone on a set beside the log, a
-removed node never learns of its removal, and a leader cannot remove itself. Here only one voter changes at a time:
-Ongaro's dissertation, sections 4.1 and 4.2.
+See Ongaro's dissertation, sections 4.1 and 4.2. In stock PySyncObj, the check for a change in flight is dead code,
+changes are made and undone on a set kept outside the log, a removed node never learns of its removal, and a leader
+cannot remove itself.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ..voter_set import VoterChange, change_voters, decode_change, encode_change
 
 
 class Membership(Library):
-    """Adds and removes voters, and keeps the library's sets of nodes equal to the log's voter set."""
+    """Mixin that adds and removes voters, and keeps PySyncObj's node sets in sync with the log's voter set."""
 
     def __init__(self, **parts: Any) -> None:
         super().__init__(**parts)
@@ -24,7 +24,7 @@ class Membership(Library):
         self.journal.cut = self._log_cut
 
     def propose_change(self, kind: Literal["add", "rem"], node_id: str, callback: Callback) -> None:
-        """Queue a change. `callback` gets REQUEST_DENIED if it cannot be made now."""
+        """Queue a membership change. `callback` gets REQUEST_DENIED if the change is not possible now."""
         change = change_voters(self.voter_history.latest, kind, node_id)
         if change is None:
             callback(None, FAIL_REASON.REQUEST_DENIED)
@@ -40,7 +40,7 @@ class Membership(Library):
         return bool(self.raftLastApplied >= (self._SyncObj__noopIDx or 0))
 
     def follow_voters(self) -> None:
-        """Make the library's sets of nodes equal to the newest voter set in the log."""
+        """Update PySyncObj's node sets to match the newest voter set in the log."""
         wanted = {Node(voter) for voter in self.voter_history.latest} - {self._SyncObj__selfNode}
         for node in wanted - self._SyncObj__otherNodes:
             self._promote(node)

@@ -1,7 +1,7 @@
-"""In a partial partition, voters relay the messages of nodes that cannot connect to each other.
+"""Relays Raft messages through a third voter when two nodes cannot connect (a partial partition).
 
-Stock PySyncObj needs a link between the leader and each follower. `relays` explains how routes are found. Relayed
-messages may overtake direct ones, which Raft tolerates.
+Stock PySyncObj needs a direct link between the leader and each follower. `relays` explains how routes are found.
+Relayed messages may overtake direct ones, which Raft tolerates.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from ..messages import RELAYING
 
 
 class Relaying(Library):
-    """Asks for relays, and serves as one."""
+    """Mixin that requests relays for this node, and relays messages for other nodes."""
 
     def __init__(self, **parts: Any) -> None:
         self.may_relay: Callable[[], bool] = lambda: True
-        """Whether all nodes know these messages."""
+        """Returns whether every node's version supports the relay messages."""
         super().__init__(**parts)
 
     def find_relays(self) -> None:
-        """Ask for routes to the nodes that this one needs and has no link to."""
+        """Request relays to the nodes that this node needs but cannot connect to."""
         transport = self.transport
         unlinked = transport.list_unlinked()
         if not self.is_voter() and (leader := self._getLeader()) is not None:
-            # Hundreds of learners must not ask about a voter that is down.
+            # Learners ask only about the leader, so that hundreds of them do not all ask about a voter that is down.
             unlinked &= {leader.id}
         transport.expire_routes()
         targets = transport.relays.choose_wanted(unlinked, self.clock())
@@ -40,7 +40,7 @@ class Relaying(Library):
         transport = self.transport
         targets = [each for each in message["targets"] if isinstance(each, str) and each != self.node_id]
         if node == self._getLeader():
-            # Only the leader has links to learners otherwise.
+            # Open links to the targets, because normally only the leader has links to learners.
             for target in targets:
                 transport.hear(Node(target))
         if linked := [target for target in targets if transport.is_linked(target)]:
@@ -54,7 +54,7 @@ class Relaying(Library):
                 self.transport.add_route(target, node.id)
 
     def on_relay(self, node: Node, message: Message) -> None:
-        """Pass a message on, but only over a link: a route has one relay."""
+        """Forward a message to its target, but only over a direct link: routes have a single hop."""
         if self.transport.is_linked(message["to"]):
             self.transport.send(Node(message["to"]), {"type": "relayed", "sender": node.id, "body": message["body"]})
 
@@ -63,7 +63,7 @@ class Relaying(Library):
             self.receive(message["sender"], message["body"])
 
     def list_broken_links(self) -> set[tuple[str, str]]:
-        """At the leader: return the pairs of responding nodes of which the first cannot connect to the second.
+        """Return the (source, target) pairs of responsive nodes that cannot connect. Empty on a non-leader.
 
         Each node has links to the voters, and the leader also to learners. Other pairs are not observed.
         """

@@ -1,7 +1,10 @@
-"""The leader keeps one exchange in flight to each follower, and sends heartbeats besides.
+"""The leader's side of Raft log replication: appends, snapshot chunks and heartbeats, with flow control.
 
-Stock PySyncObj has no flow control, and resends everything after each stale answer: a resumed leader left a follower
-8,000 entries behind for over 20 s. Its answers carry no term, and a success can move the next index back.
+Each message to a follower has a sequence number, called its *exchange*, which the response echoes. At most one append
+or snapshot chunk is in flight per follower. Heartbeats are sent in addition.
+
+Stock PySyncObj has no flow control, and resends everything after each stale response: a resumed leader left a follower
+8,000 entries behind for over 20 s. Its responses carry no term, and a success can move the next index back.
 """
 
 from __future__ import annotations
@@ -16,29 +19,29 @@ from ..record import Entry
 
 _NEARLY = 0.9
 _BATCH_ENTRIES = 8
-"""Voters hear at once that this many entries are committed, and so apply them while the leader does."""
+"""If this many entries commit at once, voters are notified immediately, to apply them in parallel."""
 
 
 class Replication(Library):
-    """Sends entries, snapshots and heartbeats to followers. Acts only at the leader."""
+    """Mixin that sends entries, snapshots and heartbeats to followers. Acts only on the leader."""
 
     def __init__(self, **parts: Any) -> None:
         self._exchange = 0
-        """The number of the newest exchange; each message to a follower is one."""
+        """The sequence number of the most recent message to any follower."""
         self._confirm_after = 0
-        """The exchange after which a read barrier needs answers."""
+        """A read barrier needs responses to messages with a higher number than this."""
         self._commit_news = 0
         """The newest commit index for which `news_due_s` was set."""
         self.news_due_s = -math.inf
-        """When voters get the commit index in a message of its own, unless an append has carried it before."""
+        """When to send the commit index to voters in a separate message, unless an append carries it first."""
         self._acknowledged: dict[str, int] = {}
-        """By node, the newest committed entry that it has had on its disk. Terms and connections do not end it."""
+        """The highest committed index that each node has had on disk. Kept across terms and connections."""
         self.reversions: dict[str, str] = {}
-        """By node, what shows that its log went back to an earlier state. Whoever reports them empties it."""
+        """For each node whose log reverted to an earlier state, the evidence. Cleared when it is reported."""
         super().__init__(**parts)
 
     def replicate(self) -> None:
-        """Send to every other voter what is due."""
+        """Send any due entries, heartbeats and commit index to the connected voters."""
         now_s = self.clock()
         if self.raftCommitIndex > self._commit_news:
             is_batch = self.raftCommitIndex - self._commit_news >= _BATCH_ENTRIES
@@ -58,11 +61,11 @@ class Replication(Library):
                 self._send_commit(node, progress)
 
     def is_awaiting_answers(self) -> bool:
-        """Whether some voter has not yet answered an exchange in flight."""
+        """Return whether any voter has a request in flight."""
         return any(self._progress_of(node).in_flight is not None for node in self._SyncObj__otherNodes)
 
     def next_heartbeat_s(self) -> float:
-        """When the next message to a voter is due; infinite without other voters."""
+        """Return when the next message to a voter is due, or infinity if there are no other voters."""
         if not self._SyncObj__otherNodes:
             return math.inf
         voters = self._SyncObj__otherNodes & self._SyncObj__connectedNodes
@@ -72,18 +75,21 @@ class Replication(Library):
         return min(due_s, self.news_due_s) if self.news_due_s > now_s else due_s
 
     def begin_confirmation(self) -> int:
-        """Send to every voter at once. Returns the exchange to pass to `is_confirmed`."""
+        """Start a leadership check by messaging every voter now. Return the number to pass to `is_confirmed`."""
         self._confirm_after = self._exchange
         self.replicate()
         return self._confirm_after
 
     def is_confirmed(self, exchange: int) -> bool:
-        """Whether a quorum has answered messages of this leader that were sent after `exchange`."""
+        """Return whether a quorum has responded to messages that this leader sent after number `exchange`."""
         agreeing = {node.id for node, progress in self.progress.items() if progress.answered > exchange}
         return self.is_quorum(agreeing | {self.node_id})
 
     def note_answer(self, node: Node, message: Message) -> FollowerProgress | None:
-        """Note that a follower answered. None if the answer is for an earlier term, or not from a follower."""
+        """Record a follower's response, and return that follower's progress.
+
+        Return None if the response is from another term, or its sender is not a follower.
+        """
         if not self._isLeader() or message["from_term"] != self.raftCurrentTerm:
             return None
         if node not in self._SyncObj__raftMatchIndex or not self.is_follower(node):
@@ -94,14 +100,15 @@ class Replication(Library):
         progress.unlinked = [each for each in unlinked if isinstance(each, str)] if isinstance(unlinked, list) else []
         progress.answered = max(progress.answered, message["exchange"])
         if progress.in_flight is None or message["exchange"] >= progress.in_flight:
-            # On a proven link, an exchange that a heartbeat has overtaken is not lost: it waits for the disk.
+            # On a link known to work, an append that a later heartbeat overtook is not lost: it is waiting for the
+            # follower's disk.
             if progress.in_flight == message["exchange"] or not progress.is_link_proven:
                 progress.in_flight = None
             progress.is_link_proven = True
         return progress
 
     def on_append_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
-        """Note which entries the follower has, or where to try next if its log differs."""
+        """Update the follower's match index, or the index to try next if its log differs."""
         match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
         wanted = message["next_node_idx"]
         if not message["success"]:
@@ -112,18 +119,21 @@ class Replication(Library):
             progress.matched_after = self._exchange
             self._acknowledged[node.id] = min(match_index[node], self.raftCommitIndex)
         elif wanted <= match_index[node] and message["exchange"] > progress.matched_after:
-            # No late answer explains this: the follower has lost entries, as when its disk was put back.
+            # This cannot be a delayed response: the follower has lost entries, for example after a disk restore.
             match_index[node], next_index[node] = 0, wanted
         elif message["reset"]:
             next_index[node] = max(match_index[node] + 1, min(wanted, self.journal.last.index + 1))
 
     def note_leader_log(self, node: Node, message: Message) -> None:
-        """Remember what a leader has had on its disk, in case it comes back as a follower with less."""
+        """Record how much of the log the leader has on disk, to detect if it later returns with less."""
         if isinstance(durable := message.get("durable_index"), int):
             self._acknowledged[node.id] = min(durable, message["commit_index"])
 
     def _look_for_reversion(self, node: Node, progress: FollowerProgress, message: Message) -> None:
-        """Older versions send neither of the fields."""
+        """Check a rejected append for evidence that the follower's or this node's log has lost committed entries.
+
+        Older versions send neither `objects` nor `last_log_index`.
+        """
         last, had = message.get("last_log_index"), self._acknowledged.get(node.id, 0)
         if message.get("objects"):
             self.reversions[self.node_id] = (
@@ -132,12 +142,12 @@ class Replication(Library):
             )
         elif isinstance(last, int) and last < had and message["exchange"] > progress.matched_after:
             del self._acknowledged[node.id]
-            # A node that joins again with an empty log has been told to.
+            # An empty log means that the node was deliberately reset and rejoined.
             if last > 1:
                 self.reversions[node.id] = f"its log had entry {had}, and now ends at {last}"
 
     def on_snapshot_answer(self, node: Node, progress: FollowerProgress, message: Message) -> None:
-        """Continue the snapshot where the follower says, or go on with entries once the follower has installed it."""
+        """Continue the snapshot at the follower's offset, or resume appends once the follower has installed it."""
         snapshot = progress.snapshot
         if snapshot is None or snapshot.index != message["snapshot"]:
             return
@@ -165,7 +175,10 @@ class Replication(Library):
         self._forget_in_flight(node)
 
     def _forget_in_flight(self, node: Node) -> None:
-        """Do not wait for the exchange in flight: the old connection may have lost it, and its timeout is seconds."""
+        """Stop waiting for the request in flight after a reconnect.
+
+        The old connection may have lost it, and its timeout takes seconds.
+        """
         if (progress := self.progress.get(node)) is not None:
             progress.in_flight, progress.is_link_proven = None, False
 
@@ -188,7 +201,7 @@ class Replication(Library):
         if self._owes_heartbeat(node, progress, now_s):
             self._send(node, progress, now_s, self._heartbeat(node))
         elif progress.in_flight is None and self._lacks_commit(node, progress) and self._may_send_commit(node, now_s):
-            # With an exchange in flight, the message after its answer carries the commit index.
+            # If a request is in flight, the message that follows its response carries the commit index instead.
             self._send_commit(node, progress)
 
     def _lacks_commit(self, node: Node, progress: FollowerProgress) -> bool:
@@ -197,11 +210,14 @@ class Replication(Library):
         return progress.sent_commit < min(self.raftCommitIndex, matched) and self.journal.holds(matched)
 
     def _may_send_commit(self, node: Node, now_s: float) -> bool:
-        """Voters wait a moment for an append that carries the commit index. Learners have waited for their round."""
+        """Return whether to send the commit index now, in a separate message.
+
+        Voters first wait briefly for an append to carry it. Learners have already waited for their round.
+        """
         return now_s >= self.news_due_s or node not in self._SyncObj__otherNodes
 
     def last_for(self, node: Node) -> int:
-        """The index of the newest entry that may be sent to `node` now."""
+        """Return the index of the newest entry that may be sent to `node` now."""
         return self.journal.last.index
 
     def _owes_heartbeat(self, node: Node, progress: FollowerProgress, now_s: float) -> bool:
@@ -222,7 +238,10 @@ class Replication(Library):
         return self._append_message(matched, []) if self.journal.holds(matched) else {"type": "append_entries"}
 
     def _send_commit(self, node: Node, progress: FollowerProgress) -> None:
-        """Send the commit index in a message that needs no answer, which halves the traffic. Not a heartbeat."""
+        """Send the commit index without requesting a response, which halves the traffic.
+
+        This does not count as a heartbeat.
+        """
         self._post(node, progress, self._heartbeat(node) | {"quiet": True})
 
     def _append_message(self, previous: int, entries: list[Entry]) -> Message:

@@ -1,7 +1,7 @@
-"""Planned transfer of the leadership: a restart of the leader costs one round trip instead of an election timeout.
+"""Raft leadership transfer, so that a planned restart costs one round trip, not an election timeout.
 
-Stock PySyncObj refuses unless the follower has the whole log at that very moment, and accepts new commands meanwhile.
-Ongaro's dissertation, section 3.10.
+See Ongaro's dissertation, section 3.10. Stock PySyncObj refuses the transfer unless the follower has the whole log at
+that very moment, and keeps accepting new commands meanwhile.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ..library_types import Node
 
 
 class Transfer(Library):
-    """At the leader: holds new commands until the successor has the whole log, then asks it to campaign."""
+    """Mixin that holds back new commands until the successor has the whole log, then asks it to campaign."""
 
     def __init__(self, **parts: Any) -> None:
         self.transferring = False
