@@ -1,9 +1,9 @@
-"""The agent runs the containers that the cluster's state assigns to this node, and reports their status.
+"""The node agent: runs the containers that the cluster's state assigns to this node, and reports their status.
 
-No other node sends the agent work. It follows this node's replica of the cluster's state and the engine's events, and
-feeds both to one pure state machine per task (`runtime.tasks.lifecycle`). At start it adopts its running containers,
-which it knows by their labels. It starts containers once the replica has caught up with a leader, or after
-`offline_start_after_s` without a leader. It removes containers only after the replica has caught up.
+No other node sends the agent work. It watches the local copy of the replicated state and the container engine's events,
+and feeds both to one pure state machine per task (`runtime.tasks.lifecycle`). At startup it adopts its running
+containers, which it recognises by their labels. It starts containers once the local state has caught up with a leader,
+or after `offline_start_after_s` without a leader. It removes containers only after the local state has caught up.
 """
 
 from __future__ import annotations
@@ -67,29 +67,31 @@ from runtime.volumes.update_snapshots import SnapshotTaker
 log = structlog.get_logger()
 
 _NEWS_TABLES = frozenset({"cluster", "data_transfers", "secrets", "update_snapshots", "volumes"})
-"""The tables that the agent follows besides the rows of its own tasks."""
+"""The tables whose changes wake the agent, in addition to the rows of its own tasks."""
 _FEEDS_PER_STEP = 100
-"""Task lifecycles to feed before other trio tasks get their turn. One takes 10 µs if its input changes nothing."""
+"""How many task lifecycles to update before yielding to other trio tasks. Each takes 10 µs if its input changes
+nothing.
+"""
 
 
 class Agent:
     """Runs the tasks that are assigned to this node.
 
     Args:
-        fsm: this node's replica of the cluster's state.
-        proposer: commits status reports to the cluster's log.
-        caught_up: returns once the replica has caught up with a leader since the daemon's start.
+        fsm: this node's copy of the replicated state.
+        proposer: commits status reports to the Raft log.
+        caught_up: returns once the local state has caught up with a leader since the daemon started.
         now_s: the wall clock, for times that users see.
         attach: returns the network for a new container.
-        facts: decide which image architectures this machine can run; without them, all images are tried.
+        facts: determine which image architectures this machine can run; without them, all images are tried.
         kept_logs: receives the logs of containers before they are removed.
-        conditions: the node's conditions; ENGINE_UNAVAILABLE holds while the engine does not answer.
+        conditions: the node's conditions; ENGINE_UNAVAILABLE is set while the engine is not responding.
         unseal: decrypts the passwords of network volumes.
-        urls: checks the servers of network volumes.
+        urls: checks that the servers of network volumes are allowed.
         data: delivers secrets and configs; without it, containers that mount any are refused.
-        images: pulls images; by default without logins to registries.
-        drain: returns when the replica with this task id, which leaves, has answered its requests.
-        fences: are put around the replicas whose volumes fail over by themselves.
+        images: pulls images; by default without registry credentials.
+        drain: takes the task id of a stopping replica, and returns once it has finished its open requests.
+        fences: the network fences for replicas whose volumes fail over automatically.
     """
 
     def __init__(
@@ -189,7 +191,7 @@ class Agent:
         self._respecified: set[str] = set()
         self._has_news = False
         self._rechecked: set[str] | None = None
-        """The services whose health checks may differ from `_service_checks`; None: any."""
+        """The services whose health checks may differ from `_service_checks`, or None if any may."""
         self._service_checks: dict[str, ServiceCheck] = {}
         self._feature_level = 0
         self._dismissed = False
@@ -212,14 +214,14 @@ class Agent:
         return [lifecycle.container for lifecycle in self._tasks or () if lifecycle.container is not None]
 
     def _is_here(self, task_id: str) -> bool:
-        """Whether the task is assigned to this node, or has a container here."""
+        """Return whether the task is assigned to this node or has a container here."""
         task = self._fsm.state.tasks.get(task_id)
         return (task is not None and task.node_id == self._node_id) or (
             self._tasks is not None and task_id in self._tasks
         )
 
     def _is_contested(self, task_id: str, other_id: str) -> bool | None:
-        """Whether the task's container must not write to its volumes while the other's may; None if one is unknown."""
+        """Return whether the two tasks must not write to their volumes concurrently, or None if either is unknown."""
         state, task_id, other_id = self._fsm.state, labels.replica_of(task_id), labels.replica_of(other_id)
         if task_id == other_id:
             return False
@@ -237,27 +239,27 @@ class Agent:
     # -- queries
 
     def container(self, task_id: str) -> ContainerState | None:
-        """The last known state of the task's container on this node; None if there is none."""
+        """Return the last known state of the task's container on this node, or None if there is none."""
         lifecycle = None if self._tasks is None else self._tasks.get(task_id)
         return None if lifecycle is None else lifecycle.container
 
     def health(self, task_id: str) -> HealthReport | None:
-        """The probe results of a task on this node; None if it has not run since the daemon's start."""
+        """Return the probe results of a task on this node, or None if it has not run since the daemon started."""
         return self._prober.report(task_id)
 
     @property
     def unreported(self) -> Mapping[str, TaskReport]:
-        """The newest statuses of tasks that the cluster has not accepted yet, by task id."""
+        """The latest task statuses that the cluster has not accepted yet, by task id."""
         return self._reporter.unreported
 
     @property
     def engine_problem(self) -> str | None:
-        """The error of the engine while it does not answer; None while it does."""
+        """The container engine's error while it is not responding, otherwise None."""
         return self._engine_watch.problem
 
     @property
     def running(self) -> dict[str, ContainerState]:
-        """The running containers of this node by id, also init containers and sidecars."""
+        """This node's running containers by id, including init containers and sidecars."""
         return {
             lifecycle.task_id: lifecycle.container
             for lifecycle in self._tasks or ()
@@ -266,7 +268,7 @@ class Agent:
 
     @property
     def container_count(self) -> int:
-        """The number of running main containers, which is that of the running replicas."""
+        """The number of running main containers, which equals the number of running replicas."""
         if self._tasks is None:
             return 0
         running = (m for m in self._tasks if m.container is not None and m.container.status == "running")
@@ -281,14 +283,17 @@ class Agent:
             self._permit_all(self._tasks)
 
     def note_fence(self, task_id: str, *, is_closed: bool) -> None:
-        """Show in a replica's status whether the kernel drops its packets."""
+        """Record in a replica's status whether its network fence is closed, so that the kernel drops its packets."""
         if (tasks := self._tasks) is not None:
             for lifecycle in tasks:
                 if labels.replica_of(lifecycle.task_id) == task_id:
                     tasks.feed_known(lifecycle, Fenced(is_closed))
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled; the containers keep running. Reports `started` after the first attempt to list them."""
+        """Run the agent until cancelled. Containers keep running afterwards.
+
+        Calls `task_status.started` after the first attempt to list the containers.
+        """
         self._fsm.on_write(self._note_written)
         try:
             async with trio.open_nursery() as nursery:
@@ -333,7 +338,10 @@ class Agent:
             await self._fsm.watch.wait_until(lambda: self._has_news)
 
     def _note_written(self, rows: Written | None) -> None:
-        """Note which of this node's tasks the rows concern. Most entries concern none, and wake nothing."""
+        """Record which of this node's tasks are affected by the written rows.
+
+        Most log entries affect none, and do not wake the agent.
+        """
         if rows is None:
             self._changed, self._rechecked, self._has_news = None, None, True
             self._respecified.update(self._known)
@@ -345,7 +353,7 @@ class Agent:
                 if key in self._known or (task is not None and task.node_id == self._node_id):
                     changed.append(key)
             elif table == "specs":
-                # A spec that changes under its replicas can have other routes.
+                # A spec that is changed in place may have different routes.
                 known = map(self._known.get, state.task_ids_by_app.get(key[0], ()))
                 respecified += (task.id for task in known if task is not None and task.revision == key[1])
             elif table == "services" and _find_check(state, key) != self._service_checks.get(key):
@@ -362,7 +370,7 @@ class Agent:
         self._has_news |= bool(changed or respecified or self._followed.failed) or self._changed is None
 
     def _reconcile(self, tasks: TaskDriver) -> None:
-        """Feed the changes of the cluster's state to the lifecycles of the tasks concerned."""
+        """Feed changes in the cluster's state to the lifecycles of the affected tasks."""
         state = self._fsm.state
         level, self._feature_level = self._feature_level, state.feature_level
         checks_changed = self._note_service_checks(state) or level != state.feature_level
@@ -400,7 +408,7 @@ class Agent:
                 tasks.feed(task_id, Unassigned())
 
     def _note_service_checks(self, state: State) -> bool:
-        """Remember the health checks of all services, and return whether they have changed."""
+        """Record the health checks of all services, and return whether any has changed."""
         names = {*state.services, *self._service_checks} if self._rechecked is None else self._rechecked
         self._rechecked = set()
         changed = [name for name in names if _find_check(state, name) != self._service_checks.get(name)]
@@ -412,7 +420,7 @@ class Agent:
         return bool(changed)
 
     def _checks_of(self, state: State, task: Task) -> dict[str, ServiceCheck]:
-        """The health checks of the services of the task's app; "" is its own service."""
+        """Return the health checks of the app's services by name, with "" for the app's own service."""
         app = state.apps.get(task.app)
         if app is None or not self._service_checks:
             return {}
@@ -454,9 +462,9 @@ class Agent:
         containers = {state.labels[labels.TASK]: state for state in listed if labels.TASK in state.labels}
         self._reconcile(tasks)
         unread = self._followed.failed
-        # First the containers of unknown tasks: others may have to wait until those have ended.
+        # Handle the containers of unknown tasks first, because other tasks may have to wait for them to stop.
         for task_id, container in containers.items():
-            # A lifecycle that has not been told of its task would remove the container.
+            # A lifecycle that has not yet received its task would remove the container.
             if task_id not in tasks and task_id not in before and labels.replica_of(task_id) not in unread:
                 tasks.feed(task_id, Seen(container))
         for number, lifecycle in enumerate(tasks, 1):
@@ -493,7 +501,11 @@ class Agent:
 
 
 def _may_have_mirrors(state: State, task: Task) -> bool:
-    """The policies count, too: after a power cut, the replica may lack the group that the leader has made of them."""
+    """Return whether any of the task's volumes may be replicated.
+
+    Policies are checked as well as groups, because after a power cut the local state may lack a group that the leader
+    has created.
+    """
     if not (state.volume_groups or state.volume_policies):
         return False
     policies = (find_policy(state, mount.name) for mount in state.resolve_spec(task).all_volumes)

@@ -1,4 +1,4 @@
-"""The settings of the agent."""
+"""Configuration of the node agent, which runs this node's containers."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ _MOST_STARTS = 32
 
 
 class AgentConfig(Struct, frozen=True, kw_only=True):
-    """Defaults suit a machine with a few cores.
+    """The agent's concurrency limits and timings. The defaults suit a machine with a few cores.
 
     Attributes:
-        offline_start_after_s: if the daemon finds no leader for this long after its start, tasks are started from the
+        offline_start_after_s: if the daemon finds no leader for this long after it starts, tasks are started from the
             node's last known state.
         parallel_starts: the number of containers created or started at once; see `starts_for`.
         parallel_stops: the number of containers stopped or removed at once. A stop mostly waits for the container's
             grace period, so this can be high.
         parallel_pulls: the number of images pulled at once.
-        report_batch_s: how long a status waits for others to share its log entry. Less than the start of a container
-            takes.
-        progress_batch_s: the same for less urgent statuses, see `StatusReporter`. More than the start of a container
-            takes.
-        resync_s: the interval of full listings of the containers, in case an event was lost.
-        engine_ping_s: the interval of pings to the engine while nothing suggests a failure.
-        engine_retry_first_s, engine_retry_last_s: the first and the longest pause between attempts to reach an engine
-            that does not answer.
+        report_batch_s: how long a status report waits to be batched with others into one log entry. This is shorter
+            than a container start.
+        progress_batch_s: the same for less urgent statuses; see `StatusReporter`. This is longer than a container
+            start.
+        resync_s: the interval between full listings of the containers, in case an event was lost.
+        engine_ping_s: the interval between pings to the container engine while it appears healthy.
+        engine_retry_first_s, engine_retry_last_s: the initial and maximum delay between attempts to reach an
+            unresponsive engine.
     """
 
     offline_start_after_s: float = 60.0
@@ -39,7 +39,7 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
     engine_retry_last_s: float = 2.0
 
     def validate(self) -> None:
-        """Raises ValueError, which names the invalid field."""
+        """Raise ValueError, naming the field, if a setting is invalid."""
         for name in ("parallel_starts", "parallel_stops", "parallel_pulls"):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name}: expected at least 1, got {getattr(self, name)}")
@@ -51,7 +51,7 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
 
 
 def starts_for(cpu_cores: float) -> int:
-    """The number of containers to start at once on a machine with `cpu_cores` cores.
+    """Return how many containers to start concurrently on a machine with `cpu_cores` cores.
 
     A start takes 0.2 s of CPU and a little waiting. On 2 cores, `scripts/bench/deploy.py --floor-parallel` measured:
     12 containers of one engine take 3.5 s one by one, 2.1 s with 4 at once and 2.4 s with 8; 30 containers of three

@@ -1,10 +1,10 @@
-"""Exponential backoff. Pure."""
+"""Exponential backoff for retries."""
 
 from __future__ import annotations
 
 
 class Backoff:
-    """Pauses that double from `first_s` up to `last_s`."""
+    """A sequence of retry delays that doubles from `first_s` up to a maximum of `last_s`."""
 
     def __init__(self, *, first_s: float, last_s: float) -> None:
         self._first_s = first_s
@@ -12,7 +12,7 @@ class Backoff:
         self._next_s = first_s
 
     def next_s(self) -> float:
-        """The next pause. Each call doubles the one after it."""
+        """Return the next delay, and double the one after it."""
         pause_s = self._next_s
         self._next_s = min(self._last_s, 2 * pause_s)
         return pause_s

@@ -1,13 +1,13 @@
-"""What only a container's own node knows of it: its log, statistics, probe results, and commands that run in it.
+"""Types for accessing a container on any node: its log, statistics, probe results and exec sessions.
 
-The gateways that fetch these from any node raise GatewayErrors:
+Only the container's own node has this data. The gateways that fetch it raise these errors:
 
-GatewayError           the node's answer cannot be read
-├── NodeUnreachable    temporary: the container's node does not answer
-├── ContainerGone      the container does not exist, or does not run
+GatewayError           the node's response cannot be read
+├── NodeUnreachable    temporary: the container's node is not responding
+├── ContainerGone      the container does not exist or is not running
 ├── FileMissing        the container has no such file or directory
-├── EngineRefusal      the container's engine refuses the request for good; the text is the engine's
-└── EngineTrouble      temporary: the container's engine fails or does not answer
+├── EngineRefusal      the container engine permanently refuses the request; the message is the engine's
+└── EngineTrouble      temporary: the container engine is failing or not responding
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ LogStreamName = Literal["stdout", "stderr"]
 
 
 class LayerRequest(Struct, frozen=True, kw_only=True):
-    """Asks for the data in a container's own layer.
+    """A request to scan a container's writable layer for data that should be in a volume.
 
     Attributes:
-        wait_s: how long to wait for a scan, before an earlier result is returned.
+        wait_s: how long to wait for a scan before returning an earlier result.
         is_fresh: whether to scan again even if the last result is recent.
     """
 
@@ -35,9 +35,10 @@ class LayerRequest(Struct, frozen=True, kw_only=True):
 
 
 class LayerData(Struct, frozen=True, kw_only=True):
-    """A database or an upload folder in a container's own layer.
+    """A database or upload folder that was found in a container's writable layer.
 
-    `folder` is where a volume would keep it; "" for a database that shares its folder with the image's code.
+    `folder` is the path at which a volume would preserve it. It is "" for a database that shares its folder with the
+    image's code.
     """
 
     kind: Literal["database", "uploads"]
@@ -46,19 +47,19 @@ class LayerData(Struct, frozen=True, kw_only=True):
 
 
 class GatewayError(Exception):
-    """Base; the text is for the user, the code for the node that asked."""
+    """The base class for errors in accessing a container. The message is for the user, `code` for the calling node."""
 
     code: ClassVar[str] = "error"
 
 
 class NodeUnreachable(GatewayError):
-    """The container's node does not answer."""
+    """The container's node is not responding."""
 
     code: ClassVar[str] = "unreachable"
 
 
 class ContainerGone(GatewayError):
-    """The container does not exist (any more, or yet), or does not run and therefore has no such data."""
+    """The container does not exist, or is not running and therefore has no such data."""
 
     code: ClassVar[str] = "gone"
 
@@ -70,21 +71,21 @@ class FileMissing(GatewayError):
 
 
 class EngineRefusal(GatewayError):
-    """The container's engine refuses the request, and a retry cannot succeed; the text is the engine's."""
+    """The container engine refused the request, and a retry cannot succeed. The message is the engine's."""
 
     code: ClassVar[str] = "refused"
 
 
 class EngineTrouble(GatewayError):
-    """The container's engine fails or does not answer; the text is the engine's."""
+    """The container engine is failing or not responding. The message is the engine's."""
 
     code: ClassVar[str] = "engine"
 
 
 class LogLine(Struct, frozen=True, omit_defaults=True):
-    """A line as it was written, without its line end.
+    """One line of a container's log, without its line ending.
 
-    `timestamp_s` is Unix time. `source` names the container where the lines of several are merged.
+    `timestamp_s` is Unix time. `source` names the container when the logs of several are merged.
     """
 
     stream: LogStreamName
@@ -94,18 +95,22 @@ class LogLine(Struct, frozen=True, omit_defaults=True):
 
 
 class LogSearch(Struct, frozen=True):
-    """Selects the lines that contain a fixed text."""
+    """A filter that selects the log lines containing a fixed string."""
 
     text: str
     ignore_case: bool = False
 
 
 LogLines = list[LogLine]
-"""All lines that could be read without waiting for more; never empty."""
+"""A non-empty batch of all the lines that were available without waiting."""
 
 
 class ContainerStats(Struct, frozen=True, kw_only=True):
-    """One sample. `cpu_percent` is of one core. Byte counters count since the start; None: the engine has no figure."""
+    """One sample of a container's resource usage.
+
+    `cpu_percent` is relative to one core. Byte counters are totals since the container started, or None if the engine
+    does not report them.
+    """
 
     timestamp_s: float
     cpu_percent: float
@@ -118,7 +123,7 @@ class ContainerStats(Struct, frozen=True, kw_only=True):
 
 
 class HealthRecord(Struct, frozen=True):
-    """One probe, and the container's health after it. `message` is empty where the probe passed."""
+    """One health probe, with the container's health after it. `message` is empty if the probe passed."""
 
     timestamp_s: float
     health: Health
@@ -126,7 +131,7 @@ class HealthRecord(Struct, frozen=True):
 
 
 class HealthReport(Struct, frozen=True, kw_only=True):
-    """The probes of a task's container; the newest record comes first."""
+    """The health probe results of a task's container, newest record first."""
 
     health: Health
     last_check_s: float | None = None
@@ -144,22 +149,22 @@ class ExecStream(Protocol):
         """Close the command's stdin; its output stays open."""
 
     async def receive(self) -> tuple[LogStreamName, bytes]:
-        """The next piece of output; `("stdout", b"")` at the end. With a tty all output is stdout."""
+        """Return the next chunk of output, or `("stdout", b"")` at the end. With a tty, all output is stdout."""
 
     async def resize(self, *, columns: int, rows: int) -> None:
         """Set the terminal's size; does nothing without a tty, or if the command has ended."""
 
     async def exit_code(self) -> int | None:
-        """The command's exit code, None while it runs."""
+        """Return the command's exit code, or None while it is running."""
 
 
 LINES = 20
 TEXT_LENGTH = 2000
-"""The maximum length of all lines together, if they become part of the replicated state."""
+"""The maximum total length of log lines that are stored in the replicated state."""
 
 
 def shortened(lines: list[str]) -> list[str]:
-    """The last lines that fit into TEXT_LENGTH. If the last one alone is too long, only its beginning."""
+    """Return the last lines that fit in TEXT_LENGTH. If the last line alone is too long, it is truncated."""
     kept: list[str] = []
     left = TEXT_LENGTH
     for line in reversed(lines[-LINES:]):

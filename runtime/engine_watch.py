@@ -1,4 +1,4 @@
-"""Follows the container engine: forwards its events, and detects when it stops and starts answering."""
+"""Watches the container engine: forwards its events, and detects when it stops and resumes responding."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ log = structlog.get_logger()
 
 
 class EngineWatch:
-    """Tells the task lifecycles of the engine's events, and whether it answers.
+    """Notifies the task lifecycles of the container engine's events and of its availability.
 
     Args:
         own: the labels of this node's containers.
-        conditions: the node's conditions; ENGINE_UNAVAILABLE holds while the engine does not answer.
+        conditions: the node's conditions; ENGINE_UNAVAILABLE is set while the engine is not responding.
 
     Attributes:
-        problem: the error of the engine while it does not answer; None while it does.
+        problem: the engine's error while it is not responding, otherwise None.
     """
 
     def __init__(self, engine: Engine, own: Mapping[str, str], config: AgentConfig, conditions: NodeConditions) -> None:
@@ -40,7 +40,7 @@ class EngineWatch:
         self.problem: str | None = None
 
     def doubt(self) -> None:
-        """Ping the engine soon, because a request to it failed."""
+        """Request an immediate ping of the engine, because a request to it failed."""
         self._doubted.set()
 
     async def run(
@@ -50,10 +50,10 @@ class EngineWatch:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Run until cancelled. Reports `started` after the first attempt to connect.
+        """Run until cancelled. Calls `task_status.started` after the first attempt to connect.
 
-        `list_containers` is called after each subscription to the engine's events, since earlier ones may be lost. It
-        may raise EngineError.
+        `list_containers` is called after each subscription to the engine's events, because earlier events may have been
+        missed. It may raise EngineError.
         """
         backoff = Backoff(first_s=self._config.engine_retry_first_s, last_s=self._config.engine_retry_last_s)
         first = True
@@ -80,12 +80,12 @@ class EngineWatch:
             await trio.sleep(backoff.next_s())
 
     async def _follow_events(self, tasks: TaskDriver, events: AsyncIterator[EngineEvent]) -> None:
-        """Feed the engine's events to the lifecycles until the event stream ends or the engine stops answering.
+        """Feed the engine's events to the lifecycles until the event stream ends or the engine stops responding.
 
-        An engine that hangs keeps its event stream open, so it is pinged regularly, and at once after a doubt.
+        A hung engine keeps its event stream open, so it is pinged regularly, and immediately after `doubt` is called.
 
         Raises:
-            EngineError: the engine does not answer.
+            EngineError: the engine is not responding.
         """
         problem: EngineError | None = None
 
@@ -106,7 +106,7 @@ class EngineWatch:
             try:
                 async for event in events:
                     _feed_event(tasks, event)
-                    # Hundreds may be waiting: they must not hold the event loop together.
+                    # Hundreds of events may be queued, and processing them must not block the event loop.
                     await trio.lowlevel.checkpoint()
             except EngineError as error:
                 problem = error
@@ -115,7 +115,7 @@ class EngineWatch:
             raise problem
 
     async def _confirm_failure(self, tasks: TaskDriver, error: EngineError) -> None:
-        """Ping the engine before it counts as unavailable: perhaps only one connection broke."""
+        """Ping the engine before marking it unavailable, in case only one connection broke."""
         if self.problem is None:
             try:
                 await self._engine.ping()
@@ -141,7 +141,7 @@ class EngineWatch:
 
 
 def _feed_exits(tasks: TaskDriver, engine: Engine) -> None:
-    """Find containers that exited while the engine does not answer, so that they get no more requests."""
+    """Detect containers that have exited while the engine is unresponsive, so that they stop getting requests."""
     for lifecycle in tasks:
         container = lifecycle.container
         if container is not None and container.status == "running" and engine.has_ended(container):

@@ -1,4 +1,4 @@
-"""Reads folders whose entries may vanish between the listing and the reading."""
+"""Directory listing helpers that tolerate entries being deleted concurrently."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ T = TypeVar("T")
 
 
 def read_entries(entries: Iterable[Entry], read: Callable[[Entry], T]) -> Iterator[tuple[Entry, T]]:
-    """Yield each entry of a listing with the result of `read`. Entries that have vanished meanwhile are left out.
+    """Yield each entry of a listing with the result of `read`, skipping entries that no longer exist.
 
-    Raises any other error of `read`.
+    Any error of `read` other than FileNotFoundError is raised.
     """
     for entry in entries:
         try:
@@ -25,7 +25,7 @@ def read_entries(entries: Iterable[Entry], read: Callable[[Entry], T]) -> Iterat
 
 
 def list_folder(folder: Path) -> list[Path]:
-    """Return the entries of a folder, sorted; none if the folder does not exist. Raises other OSErrors."""
+    """Return a folder's sorted entries, or an empty list if it does not exist. Other OSErrors are raised."""
     try:
         return sorted(folder.iterdir())
     except FileNotFoundError:

@@ -1,7 +1,7 @@
-"""Labels and names that mark this node's containers and volumes on the engine.
+"""The labels and names that identify this node's containers and volumes in the container engine.
 
-Daemons of one or several clusters may share an engine. Each touches only objects whose labels name its cluster and its
-node.
+Daemons of one or several clusters may share an engine. Each touches only the objects whose labels name its own cluster
+and node.
 """
 
 from __future__ import annotations
@@ -14,25 +14,27 @@ APP = "hivemind.app"
 TASK = "hivemind.task"
 VOLUME = "hivemind.volume"
 SCRATCH = "hivemind.scratch"
-"""The value is always ``yes``, on the engine's volumes for scratch directories. TASK names their replica."""
+"""Marks the engine volumes that back scratch directories. The value is always ``yes``, and TASK names their replica."""
 FOLDER = "hivemind.folder-copy"
-"""The value is always ``yes``, on the engine's volumes with the files of a volume of type `folder`."""
+"""Marks the engine volumes that hold the files of a `folder` volume. The value is always ``yes``."""
 HELPER = "hivemind.helper"
-"""The key of a container that works for a database, and belongs to no task."""
+"""Marks a helper container that works for a database and belongs to no task. The value is the helper's key."""
 ADDRESS = "hivemind.address"
-"""The replica's address, if the container was created with it in its environment."""
+"""The replica's IP address. Set if the container was created with that address in its environment."""
 _BESIDE = ":"
-"""Separates a task's id from the name of a further container. Neither contains it."""
+"""Separates a task id from the name of a sidecar or init container. Neither can contain it."""
 SECRET_VARIABLES = "hivemind.secret-variables"
-"""The path of the file with the values for the references in the container's checks; set if it has references."""
+"""The path of the file with the values for secret references in the container's health checks. Set only if there are
+any.
+"""
 IMAGE_CHECK = "hivemind.image-check"
-"""The health check of the container's image as JSON; set if the container is probed by it."""
+"""The image's health check as JSON. Set if the container is probed with it."""
 IMAGE_PORTS = "hivemind.image-ports"
-"""The ports that the container's image exposes, separated by commas; set if the container runs the image's server."""
+"""The image's exposed ports, separated by commas. Set if the container runs the image's default server."""
 
 
 def own_labels(cluster_id: str, node_id: str) -> dict[str, str]:
-    """The labels of every object of this node; also the filter for listings and events."""
+    """Return the labels that all of this node's objects have. They also serve as the filter for listings and events."""
     return {CLUSTER: cluster_id, NODE: node_id}
 
 
@@ -41,30 +43,33 @@ def is_own(labels: Mapping[str, str], cluster_id: str, node_id: str) -> bool:
 
 
 def container_name(task_id: str) -> str:
-    """The container's name. Task ids are never reused, so if the name is taken, the container is of the same task."""
+    """Return the container's name. Task ids are never reused, so an existing name belongs to the same task."""
     return f"hivemind-{task_id.replace(_BESIDE, '.')}"
 
 
 def beside(task_id: str, name: str) -> str:
-    """The id of a further container of a task. On the node it stands for a task id: in labels, requests and folders."""
+    """Return the id of one of a task's additional containers, such as a sidecar.
+
+    On the node, this id is used in place of a task id in labels, requests and folder names.
+    """
     return f"{task_id}{_BESIDE}{name}"
 
 
 def replica_of(task_id: str) -> str:
-    """The id of the task that the container belongs to; `task_id` itself for the main container."""
+    """Return the id of the task that a container id belongs to. For the main container, this is `task_id` itself."""
     return task_id.partition(_BESIDE)[0]
 
 
 def name_beside(task_id: str) -> str:
-    """The name of a further container; "" for the main one."""
+    """Return the name of the additional container in a container id, or "" for the main container."""
     return task_id.partition(_BESIDE)[2]
 
 
 def is_beside(task_id: str) -> bool:
-    """Whether the id is of a container beside the main one."""
+    """Return whether the id refers to an additional container rather than the main one."""
     return _BESIDE in task_id
 
 
 def scratch_name(task_id: str, directory: str) -> str:
-    """The engine's name for the volume of a replica's scratch directory."""
+    """Return the engine's name for the volume that backs a replica's scratch directory."""
     return f"hivemind-{task_id}-{directory}"

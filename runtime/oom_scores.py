@@ -1,8 +1,8 @@
-"""Tells the kernel which processes to kill first when memory runs out: helpers of users, then tasks, last the daemon.
+"""Sets OOM killer priorities: helper processes such as builds are killed first, then tasks, and the daemon last.
 
-A score is added to a process's share of the memory, in thousandths. Children inherit it, which is right for HAProxy and
-the other helpers that carry traffic. Every process may raise its score; lowering it below the inherited minimum takes
-CAP_SYS_RESOURCE. Source: proc_pid_oom_score_adj(5).
+A score is added to a process's share of memory, in thousandths. Child processes inherit it, which is right for HAProxy
+and the other helpers that carry traffic. Any process may raise its score, but lowering it below the inherited minimum
+requires CAP_SYS_RESOURCE. See proc_pid_oom_score_adj(5).
 """
 
 from __future__ import annotations
@@ -15,16 +15,18 @@ from contextlib import suppress
 from pathlib import Path
 
 DAEMON = -900
-"""Below dockerd's -500, as kubelet's is. At -1000, a daemon that has taken all memory could not be killed."""
+"""The daemon's score is below dockerd's -500, as kubelet's is. At -1000, a daemon that used all memory could not be
+killed.
+"""
 HELPER = 500
-"""For builds and the other programs that work for a user's request, which can be repeated."""
+"""The score for builds and other programs that serve a user's request, which can be repeated."""
 _HIGHEST = 1000
 _ABOVE_UNPROTECTED = 200
 _SET_AND_RUN = '{ echo "$0" > /proc/self/oom_score_adj; } 2> /dev/null; exec "$@"'
 
 
 def read_score(pid: int | str = "self") -> int:
-    """The score of a process; 0 if the kernel does not show it."""
+    """Return a process's OOM score adjustment, or 0 if it cannot be read."""
     try:
         return int(_file(pid).read_text())
     except (OSError, ValueError):
@@ -32,7 +34,7 @@ def read_score(pid: int | str = "self") -> int:
 
 
 def protect(pid: int | str = "self") -> int:
-    """Lower the score of a process as far as allowed, and return it. A negative score stays: someone chose it."""
+    """Lower a process's score as far as permitted, and return it. A negative score is deliberate, and is kept."""
     for score in (DAEMON, 0):
         if read_score(pid) >= 0:
             with suppress(OSError):
@@ -41,7 +43,7 @@ def protect(pid: int | str = "self") -> int:
 
 
 def task_score() -> int:
-    """The score for tasks of the process engine: that of containers, or above the daemon's if it has no protection."""
+    """Return the score for tasks of the process engine: that of containers, or above an unprotected daemon's."""
     own = read_score()
     return 0 if own < 0 else min(_HIGHEST, own + _ABOVE_UNPROTECTED)
 
@@ -49,10 +51,10 @@ def task_score() -> int:
 def unprotected(
     command: Sequence[str], *, score: int | None = None, env: Mapping[str, str] | None = None, cwd: str = ""
 ) -> list[str]:
-    """A command that runs `command` without the daemon's protection, by default with the score of helpers.
+    """Wrap `command` so that it runs without the daemon's OOM protection, by default with the score of helpers.
 
-    A shell sets the score and then becomes the program. Setting it from outside would miss the program's first
-    children. `env` and `cwd` are those that the command will get.
+    A shell sets the score and then execs the program. Setting it from outside would miss the program's first children.
+    `env` and `cwd` must be the values that the command will be run with.
 
     Raises:
         FileNotFoundError: there is no such program.

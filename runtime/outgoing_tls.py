@@ -1,4 +1,4 @@
-"""What the daemon trusts when it connects to the servers that users name."""
+"""The certificate authorities that the daemon trusts when it connects to user-specified servers."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ from consensus.model.tls_settings import TRUSTED_CA
 
 
 class PrivateCas(NamedTuple):
-    """`read` returns the setting `tls.trusted_ca`. `folder` takes the file for other programs."""
+    """The source of the cluster's private CAs.
+
+    `read` returns the setting `tls.trusted_ca`. `folder` is where CA bundles for external programs are written.
+    """
 
     read: Callable[[], str]
     folder: Path
 
 
 PRIVATE_CAS: ContextVar[PrivateCas | None] = ContextVar("private_cas", default=None)
-"""A node sets it before it starts its parts, whose tasks and threads inherit it."""
+"""A node sets this before it starts its components, whose tasks and threads inherit it."""
 
 
 def _read_private() -> str:
@@ -30,10 +33,11 @@ def _read_private() -> str:
 
 
 def make_client_context() -> ssl.SSLContext:
-    """Return a context that trusts the machine's authorities, or those of SSL_CERT_FILE, and the cluster's private CAs.
+    """Return a TLS context that trusts the system's CAs (or SSL_CERT_FILE) and the cluster's private CAs.
 
-    It takes 20 ms of CPU. From Python 3.13 on, the default is strict, and refuses a CA from a plain
-    `openssl req -x509`, which git and curl accept. All nodes must judge a server alike, whatever their Python is.
+    This takes 20 ms of CPU. Strict verification is turned off: from Python 3.13 on it is the default, and it rejects a
+    CA made with a plain `openssl req -x509`, which git and curl accept. All nodes must verify a server in the same way,
+    whatever their Python version.
     """
     context = ssl.create_default_context()
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -43,7 +47,10 @@ def make_client_context() -> ssl.SSLContext:
 
 
 def check_private_cas(pem: str) -> None:
-    """Raise ValueError unless `pem` has only certificates. Anything else would break every connection, or leak."""
+    """Raise ValueError unless `pem` contains only certificates.
+
+    Invalid content would break every connection, and a private key would be exposed to viewers.
+    """
     if "PRIVATE KEY" in pem:
         raise ValueError(f"{TRUSTED_CA}: expected only certificates, got a private key, which viewers could read")
     try:
@@ -54,21 +61,22 @@ def check_private_cas(pem: str) -> None:
 
 
 def find_git_ca() -> str | None:
-    """Return the file of the CA that git trusts, and with it all other requests to git servers."""
+    """Return the path of the CA file that git trusts, which all other requests to git servers use too."""
     return os.environ.get("GIT_SSL_CAINFO")
 
 
 def provide_ca_file(usual: str | None) -> str | None:
-    """Return the file of authorities for a program that takes only one: `usual`, with the cluster's private CAs.
+    """Return the path of a CA bundle that combines `usual` with the cluster's private CAs.
 
-    `usual` is what the program would take; None for the machine's own. Raises OSError.
+    This is for programs that accept only one CA file. `usual` is the file that the program would otherwise use, or None
+    for the system's. Raises OSError.
     """
     settings, private = PRIVATE_CAS.get(), _read_private()
     if settings is None or not private:
         return usual
     public = usual or ssl.get_default_verify_paths().cafile or _find_system_bundle()
     content = (Path(public).read_bytes() if public else b"") + f"\n{private}\n".encode()
-    # A name of its own for each content, because a program may be reading an earlier one.
+    # Name the file after its content, because a program may still be reading an earlier one.
     file = settings.folder / f"{hashlib.sha256(content).hexdigest()[:16]}.pem"
     if not file.exists():
         settings.folder.mkdir(exist_ok=True)
@@ -77,7 +85,7 @@ def provide_ca_file(usual: str | None) -> str | None:
 
 
 def _find_system_bundle() -> str | None:
-    """Return the bundle of Debian's or Fedora's family, which a Python from elsewhere does not know."""
+    """Return the CA bundle of Debian or Fedora systems, which a separately installed Python may not know about."""
     return next(
         filter(os.path.exists, ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")), None
     )

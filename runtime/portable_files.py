@@ -1,6 +1,6 @@
-"""Reads the files of a user's project, where macOS and Windows differ from Linux.
+"""Portable helpers for reading a user's project files on Linux, macOS and Windows.
 
-The command line packs folders there. Everything else of this package runs only on Linux.
+The CLI packs project folders on all three systems. The rest of this package runs only on Linux.
 """
 
 from __future__ import annotations
@@ -14,14 +14,15 @@ if sys.platform == "win32":
     READ_UNFOLLOWED = os.O_RDONLY | os.O_BINARY
 else:
     READ_UNFOLLOWED = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-"""Flags of `os.open` that neither follow a symbolic link nor wait for a pipe, where the system has such flags."""
+"""Flags for `os.open` that neither follow a symbolic link nor block on a pipe, on systems that support that."""
 _WINDOWS_PERMISSIONS = 0o755
 
 
 def translate_mode(mode: int) -> int:
-    """Return the permissions that a file of this machine with `mode` gets in the cluster.
+    """Return the permissions that a local file with `mode` gets in the cluster.
 
-    Windows reports that everybody may write, and nobody may run a script. Its files get what `docker build` gives them.
+    Windows reports every file as world-writable and no script as executable, so its files get the same permissions as
+    in `docker build`.
     """
     if sys.platform == "win32":
         return _WINDOWS_PERMISSIONS
@@ -29,7 +30,7 @@ def translate_mode(mode: int) -> int:
 
 
 def read_at(descriptor: int, size: int, at: int) -> bytes:
-    """Return up to `size` bytes from position `at`. It may move the file's own position. Raises OSError."""
+    """Read up to `size` bytes from offset `at`. This may change the file position. Raises OSError."""
     if sys.platform == "win32":
         os.lseek(descriptor, at, os.SEEK_SET)
         return os.read(descriptor, size)
@@ -37,9 +38,9 @@ def read_at(descriptor: int, size: int, at: int) -> bytes:
 
 
 def count_hole_bytes(status: os.stat_result) -> int:
-    """Return how much of a file takes no space on the disk; 0 except on Linux.
+    """Return how many bytes of a sparse file take no disk space. Always 0 except on Linux.
 
-    Windows does not tell, and on macOS a compressed file looks the same as one with holes.
+    Windows does not report this, and on macOS a compressed file is indistinguishable from a sparse one.
     """
     if sys.platform != "linux":
         return 0
@@ -47,7 +48,7 @@ def count_hole_bytes(status: os.stat_result) -> int:
 
 
 def make_relative(path: Path, folder: Path) -> str:
-    """Return `path` relative to `folder`, with slashes. On another drive of Windows, it stays absolute."""
+    """Return `path` relative to `folder`, with forward slashes. A path on another Windows drive stays absolute."""
     try:
         return os.path.relpath(path, folder).replace(os.sep, "/")
     except ValueError:

@@ -1,4 +1,4 @@
-"""The errors of HTTP requests, and when to try again."""
+"""Helpers for failed HTTP requests: the exceptions to catch, error messages, and Retry-After parsing."""
 
 from __future__ import annotations
 
@@ -10,20 +10,23 @@ import h11
 import httpx2
 
 REQUEST_ERRORS = (httpx2.HTTPError, httpx2.InvalidURL, OSError, UnicodeError, OverflowError, h11.LocalProtocolError)
-"""The last three mean a request that cannot be sent: with two dots in a row in its host name, a port of thirty digits,
-or a Content-Length without a body."""
+"""The exceptions that an HTTP request can raise.
+
+The last three mean that the request cannot be sent, for example because of two consecutive dots in the host name, a
+thirty-digit port, or a Content-Length without a body.
+"""
 _UNKNOWN_ISSUER = (18, 19, 20, 21)
-"""OpenSSL's codes for a chain that leads to no trusted CA."""
+"""OpenSSL's error codes for a certificate chain that does not lead to a trusted CA."""
 _MOST_CAUSES = 8
 
 
 def parse_retry_after_s(response: httpx2.Response) -> float:
-    """Return the pause that the header Retry-After asks for, without a limit; 0 if it asks for none."""
+    """Return the delay in seconds that the Retry-After header requests, without a cap, or 0 if there is none."""
     header = response.headers.get("retry-after", "").strip()
     if header.isdecimal():
         return float(header)
     until_s = _parse_date_s(header)
-    # By the server's clock if it tells the time, since ours may differ.
+    # Use the server's clock if it sends the time, since ours may differ.
     now_s = _parse_date_s(response.headers.get("date", "")) or time.time()
     return 0.0 if until_s is None else max(0.0, until_s - now_s)
 
@@ -37,7 +40,7 @@ def _parse_date_s(text: str) -> float | None:
 
 
 def describe_error(error: BaseException) -> str:
-    """Return why a request has failed. Errors of connections often have their reason only in their cause."""
+    """Return a message for a failed request. Connection errors often have a message only in their cause."""
     cause: BaseException | None = error
     for _ in range(_MOST_CAUSES):
         if isinstance(cause, ssl.SSLCertVerificationError):

@@ -1,7 +1,7 @@
-"""Calls of Linux that `os` lacks in some builds of Python.
+"""Wrappers for Linux system calls that the `os` module lacks in some Python builds.
 
-conda and uv build Python against an old C library, and so leave out what is newer than that library, whatever the
-machine that runs it has.
+conda and uv build Python against an old C library, and so omit newer calls, regardless of what the running machine
+supports.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ import os
 from functools import cache
 
 _SYS_PIDFD_OPEN = 434
-"""The same on all processors but Alpha and MIPS. glibc has a function for it only since 2.36."""
+"""The system call number is the same on all architectures except Alpha and MIPS. glibc has a wrapper only since
+2.36.
+"""
 _MFD_CLOEXEC = 1
 
 
@@ -31,9 +33,9 @@ def create_memory_file(name: str) -> int:
 
 @cache
 def load_libc() -> ctypes.CDLL:
-    """Return the C library. It is loaded once, because each load leaves a reference cycle.
+    """Return the C library, loading it only once because each load leaves a reference cycle.
 
-    Not at the import: the command line imports this module on Windows, too.
+    It is not loaded at import time, because the CLI also imports this module on Windows.
     """
     return ctypes.CDLL(None, use_errno=True)
 

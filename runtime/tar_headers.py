@@ -1,4 +1,4 @@
-"""Reads the headers of users' tar archives within limits."""
+"""Limits the size of extended headers when reading user-supplied tar archives."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import tarfile
 from typing import Any
 
 MAX_HEADER_BYTES = 1024 * 1024
-"""As in Go's archive/tar, with which Docker reads archives."""
+"""The same limit as in Go's archive/tar, which Docker uses to read archives."""
 _EXTENDED = (
     tarfile.XHDTYPE,
     tarfile.XGLTYPE,
@@ -17,9 +17,10 @@ _EXTENDED = (
 
 
 class BoundedMember(tarfile.TarInfo):
-    """For ``tarfile.open(tarinfo=...)``, which then raises ReadError for extended headers that are too large.
+    """A `TarInfo` for ``tarfile.open(tarinfo=...)`` that raises ReadError for oversized extended headers.
 
-    tarfile reads such a header into memory whole, and a few MB of a compressed archive can hold gigabytes of it.
+    tarfile reads such a header entirely into memory, and a compressed archive of a few MB can contain gigabytes of
+    them.
     """
 
     def _proc_member(self, archive: tarfile.TarFile) -> Any:

@@ -1,10 +1,11 @@
-"""Requests of this node to URLs that users name, such as those of chart repositories and webhooks.
+"""SSRF protection for requests to user-supplied URLs, such as chart repositories and webhooks.
 
-The node reaches services that its users may not reach: those that listen only on the node itself, and the metadata
-server of a cloud. So URLs may not lead to the node's own addresses or link-local ones, unless a setting allows them.
-The ports of apps are open to them, or a git server in the cluster could not serve its pipelines.
+The node can reach services that its users must not: services that listen only on the node itself, and a cloud's
+metadata server. URLs therefore may not resolve to the node's own addresses or to link-local addresses, unless a setting
+allows them. Ports that are open for apps are allowed, or a git server in the cluster could not serve the cluster's
+pipelines.
 
-The servers of volumes and backups pass the same check. They may not be on other nodes either.
+The servers of volumes and backups go through the same check, and may not be on other nodes either.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _CONNECT_TIMEOUT_S = 10.0
 
 
 def may_lead_to(address: Address, own: Collection[Address], allowed: Iterable[Network]) -> bool:
-    """Whether users may name URLs with this address. `own`: those of this machine's interfaces."""
+    """Return whether a user's URL may resolve to `address`. `own` holds this machine's interface addresses."""
     address = _unmapped(address)
     if any(address in network for network in allowed):
         return True
@@ -52,12 +53,12 @@ def own_addresses() -> frozenset[Address]:
 
 
 class UserUrls:
-    """Checks where the URLs of users lead, and makes clients that connect only there.
+    """Validates the addresses of user-supplied URLs, and creates HTTP clients that connect only to allowed ones.
 
     Args:
-        allowed: the addresses of this machine and its links that URLs may lead to.
-        leads_to_apps: whether this node has opened a TCP port for apps. Takes the port, and whether IPv6 is meant:
-            another program may have the same port for the other version of IP.
+        allowed: local and link-local networks that URLs may nevertheless resolve to.
+        leads_to_apps: returns whether this node has opened a TCP port for apps. It takes the port and an IPv6 flag,
+            because another program may use the same port with the other IP version.
     """
 
     def __init__(
@@ -70,9 +71,9 @@ class UserUrls:
     async def client(
         self, *, timeout_s: float, follow_redirects: bool = False, ca_file: str | None = None
     ) -> AsyncIterator[httpx2.AsyncClient]:
-        """A client whose requests raise httpx2.ConnectError if the URL, or one that it redirects to, is not allowed.
+        """Open an HTTP client that raises httpx2.ConnectError if a URL or redirect target is not allowed.
 
-        It trusts the certificates of the system, and those in `ca_file`. Raises OSError if that cannot be read.
+        It trusts the system's certificates and those in `ca_file`. Raises OSError if that file cannot be read.
         """
         # In a thread, because it takes 20 ms.
         context = await trio.to_thread.run_sync(make_client_context)
@@ -86,11 +87,13 @@ class UserUrls:
             yield client
 
     async def addresses(self, host: str, port: int | None, *, cluster: State | None = None) -> list[Address]:
-        """The addresses of `host` that are allowed. Raises OSError, and httpx2.ConnectError if none is.
+        """Resolve `host` and return its allowed addresses.
+
+        Raises OSError if resolution fails, and httpx2.ConnectError if no address is allowed.
 
         Args:
             port: None if the caller may connect to any port.
-            cluster: if given, the addresses of all its nodes and containers are refused, too.
+            cluster: if given, the addresses of all its nodes and containers are refused too.
         """
         try:
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
@@ -114,9 +117,9 @@ class UserUrls:
 
 
 class _Transport(httpx2.AsyncBaseTransport):
-    """Connects to the addresses that were checked, whatever a second look-up would return.
+    """An HTTP transport that connects only to the addresses that were checked, which prevents DNS rebinding.
 
-    Connections are kept by host: two hosts with one address may have different certificates.
+    Connections are pooled by host name, because two hosts with the same address may have different certificates.
     """
 
     def __init__(self, urls: UserUrls, context: ssl.SSLContext) -> None:
@@ -130,7 +133,7 @@ class _Transport(httpx2.AsyncBaseTransport):
             port = request.url.port or (443 if request.url.scheme == "https" else 80)
             addresses = await self._urls.addresses(host, port)
         except OSError as error:
-            # A proxy may know names that this machine does not.
+            # A proxy may be able to resolve names that this machine cannot.
             if proxy is None:
                 raise httpx2.ConnectError(f"{host}: {error.strerror or error}") from None
             addresses = []
@@ -152,7 +155,7 @@ class _Transport(httpx2.AsyncBaseTransport):
 
 
 def _at(address: Address, request: httpx2.Request) -> httpx2.Request:
-    """The same request, sent to `address`. Its Host header stays."""
+    """Return a copy of the request that is sent to `address`, with the original Host header."""
     return httpx2.Request(
         request.method,
         request.url.copy_with(host=str(address)),
@@ -163,7 +166,7 @@ def _at(address: Address, request: httpx2.Request) -> httpx2.Request:
 
 
 def _proxy_for(url: httpx2.URL) -> str | None:
-    """The proxy that the daemon's environment names."""
+    """Return the HTTP proxy that the daemon's environment configures for the URL, or None."""
     if urllib.request.proxy_bypass(url.host):
         return None
     proxies = urllib.request.getproxies()

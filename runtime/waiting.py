@@ -1,4 +1,4 @@
-"""Waits for several things at once."""
+"""Trio helpers for waiting on several async operations: the first to finish, or all of them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import trio
 
 
 async def wait_first(*waits: Callable[[], Awaitable[None]]) -> None:
-    """Run all `waits`, and return when one has returned. The others are cancelled."""
+    """Run all `waits` concurrently, and return as soon as one returns. The others are cancelled."""
     async with trio.open_nursery() as nursery:
 
         async def wait_for(wait: Callable[[], Awaitable[None]]) -> None:
@@ -22,7 +22,10 @@ async def wait_first(*waits: Callable[[], Awaitable[None]]) -> None:
 
 @asynccontextmanager
 async def open_plain_nursery() -> AsyncIterator[trio.Nursery]:
-    """Open a nursery that raises its first error itself instead of a group, for tasks that are one operation."""
+    """Open a nursery that raises its first error directly, rather than in an exception group.
+
+    Use it for tasks that together form a single operation.
+    """
     try:
         async with trio.open_nursery() as nursery:
             yield nursery
@@ -38,7 +41,7 @@ async def open_plain_nursery() -> AsyncIterator[trio.Nursery]:
 
 
 async def wait_all(*steps: Callable[[], Awaitable[object]]) -> None:
-    """Run the steps concurrently. The first error cancels the others, and is raised."""
+    """Run the steps concurrently. The first error cancels the others and is raised."""
     async with open_plain_nursery() as nursery:
         for step in steps:
             nursery.start_soon(step)

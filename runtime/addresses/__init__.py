@@ -1,17 +1,17 @@
-"""The floating addresses of this node.
+"""Floating IP addresses, which keepalived (VRRP) moves between nodes for high availability.
 
-services     the calls from other nodes
-listeners    lets the API, the proxy and published ports listen on them
-probe        finds out whether an address is on a subnet of this machine, and whether another machine uses it
-holder       keeps keepalived in sync with the state, and responds to other nodes
-sites        pure: the interface, the source and the peers for an address
-vrrp         pure: keepalived's configuration and the priorities
-keepalived   the process
-controls     the files by which the daemon steers the priorities
-gateways     pings the routers
-handover     moves an address from a node that still runs
-connections  lets open connections end at the former holder
+services     the RPCs that other nodes call
+listeners    lets the API, the proxy and published ports listen on floating addresses
+probe        checks whether an address is on a subnet of this machine, and whether another machine uses it
+holder       keeps keepalived in sync with the cluster's state, and responds to other nodes
+sites        pure: chooses the interface, source address and VRRP peers for an address
+vrrp         pure: keepalived's configuration and priorities
+keepalived   manages the keepalived process
+controls     the files through which the daemon sets keepalived's priorities
+gateways     pings the routers to detect a lost uplink
+handover     gracefully moves an address away from a node that is still running
+connections  lets open connections finish on the former holder
 takeover     resets the open connections of a holder that has died
 remains      cleans up after a previous daemon
-kernel       reads and changes the machine's addresses
+kernel       reads and changes the machine's IP addresses
 """

@@ -1,8 +1,9 @@
-"""Lets the open TCP connections of an address end at its former holder.
+"""Keeps a floating address's open TCP connections alive on the former holder after a handover.
 
-The successor passes each packet that belongs to none of its own connections on to the former holder. That node keeps
-the address on its loopback interface, is silent about it in ARP, and answers the clients directly. The kernel ends all
-of this after `LEASE_S`, so a daemon that dies leaves no second holder behind. Functions raise NftError or OSError.
+The new holder forwards every packet that does not belong to one of its own connections to the former holder. That node
+keeps the address on its loopback interface, suppresses ARP for it, and replies to the clients directly. The kernel
+removes all of this after `LEASE_S`, so a daemon that dies does not leave a second holder behind. The functions raise
+NftError or OSError.
 """
 
 from __future__ import annotations
@@ -23,7 +24,9 @@ from runtime.network.nft.nft import Nft
 
 LEASE_S = 20
 _SILENCE_S = LEASE_S + 10
-"""The kernel removes an expired address up to some seconds late."""
+"""ARP is suppressed for longer than the lease, because the kernel removes an expired address up to a few seconds
+late.
+"""
 _AFTER_CONNTRACK = -190
 # linux/netfilter/nfnetlink_conntrack.h, linux/netfilter/nf_conntrack_tcp.h
 _NETLINK_NETFILTER, _GET_ENTRIES = 12, 1 << 8 | 1
@@ -34,9 +37,9 @@ _OPEN_SOCKET_STATES = ("01", "03")
 
 
 async def forward(address: str, interface: str, former: str) -> None:
-    """Pass packets of unknown connections on to the node with the own address `former`, for `LEASE_S` from now."""
+    """Forward packets of unknown connections to the former holder, at its own address `former`, for `LEASE_S`."""
     family, kind, hops = ("ip6", "ipv6_addr", "hoplimit") if ":" in address else ("ip", "ipv4_addr", "ttl")
-    # The kernel counts the hops of duplicates down, but does not stop at 0.
+    # The kernel decrements the hop count of duplicated packets, but does not stop at 0.
     rule = (
         f'iifname "{interface}" {family} daddr @leased {family} {hops} > 1 tcp flags & (syn | ack) != syn'
         f' ct state new,invalid dup to {ipaddress.ip_address(former)} device "{interface}" drop'
@@ -53,8 +56,8 @@ async def end_forwarding(address: str) -> None:
 
 
 async def linger(address: str, site: Site) -> None:
-    """Go on answering at the address without announcing it, for `LEASE_S` from now."""
-    # IPv6 answers solicitations only for the addresses of the interface at which they arrive.
+    """Keep accepting packets for the address without announcing it, for `LEASE_S` from now."""
+    # IPv6 needs no rules: it responds to neighbor solicitations only for addresses of the receiving interface.
     if ":" not in address:
         content = f"""
             set leased {{ type ipv4_addr; flags timeout; elements = {{ {address} timeout {_SILENCE_S}s }}; }}
@@ -77,13 +80,16 @@ async def _replace_table(family: str, address: str, content: str | None) -> None
 
 
 def has_open(address: str) -> bool:
-    """Return whether this machine has a TCP connection at the address, or passes one to a container. Blocks."""
+    """Return whether this machine has an open TCP connection on the address, even one to a container. Blocks."""
     parsed = ipaddress.ip_address(address)
     return _has_socket(parsed) or _has_entry(parsed)
 
 
 def _has_socket(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
-    """Layout: linux/Documentation/networking/proc_net_tcp.rst."""
+    """Return whether /proc lists an open TCP socket on the address.
+
+    See linux/Documentation/networking/proc_net_tcp.rst for the format.
+    """
     forms = [address.packed, *([bytes(10) + b"\xff\xff" + address.packed] if address.version == 4 else [])]
     wanted = {"".join(f"{word:08X}" for (word,) in struct.iter_unpack("=I", form)) for form in forms}
     for path in Path("/proc/thread-self/net").glob("tcp*"):
@@ -105,7 +111,7 @@ def _has_entry(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
 
 
 def _descend(data: bytes, path: tuple[int, ...]) -> bytes:
-    """Return the value of a nested attribute; empty if it is missing."""
+    """Return the value of a nested netlink attribute, or empty bytes if it is missing."""
     for wanted in path:
         data = next((value for kind, value in attributes(data) if kind & ~NESTED == wanted), b"")
     return data

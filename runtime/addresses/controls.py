@@ -1,4 +1,7 @@
-"""The files in memory that set keepalived's priorities, and tell the next daemon what runs. Methods raise OSError."""
+"""In-memory control files for keepalived, which manages the floating addresses.
+
+They set keepalived's priorities, and record its running configuration for the next daemon. Methods raise OSError.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +24,18 @@ _RECORD_FILE = "record.json"
 
 
 class Record(Struct, frozen=True):
-    """`instances` are those of keepalived, by address. `told` has the other nodes' sources, by node id and address."""
+    """The state that is saved for the next daemon.
+
+    `instances` holds keepalived's VRRP instances by floating address. `told` holds the source addresses that other
+    nodes have reported, by node id and floating address.
+    """
 
     instances: dict[str, vrrp.Instance] = field(default_factory=dict)
     told: dict[str, dict[str, str]] = field(default_factory=dict)
 
 
 class Controls:
-    """Writes a file only if its content changes. All files but the record are described in `vrrp`."""
+    """Writes the control files, each only if its content changes. All but the record are described in `vrrp`."""
 
     def __init__(self, folder: MemoryFolder) -> None:
         self._folder = folder
@@ -49,7 +56,7 @@ class Controls:
         self._folder.remove()
 
     def renew_lease(self, lifetime_s: float) -> None:
-        """Make the daemon count as running for `lifetime_s` from now."""
+        """Renew the lease file, so that keepalived's check treats the daemon as alive for `lifetime_s` from now."""
         self._write(vrrp.LEASE_FILE, f"{time.clock_gettime(time.CLOCK_BOOTTIME) + lifetime_s:.0f}\n")
 
     def expect_proxy(self, pid_file: Path | None) -> None:

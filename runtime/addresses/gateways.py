@@ -1,4 +1,4 @@
-"""Finds out by pings whether this node still reaches the routers through which clients come."""
+"""Pings the routers through which clients reach floating addresses, to detect that this node is cut off."""
 
 from __future__ import annotations
 
@@ -13,17 +13,22 @@ from runtime.network.pings import ping
 log = structlog.get_logger()
 
 Path = tuple[str, bool]
-"""An interface, and whether the router is that of IPv6."""
+"""A route to clients: an interface name, and whether the router is the IPv6 one."""
 _INTERVAL_S = 1.0
-"""Below keepalived's wait for a takeover. So a router that fails for all nodes moves no address."""
+"""Three misses take less time than keepalived waits before a takeover, so a router that fails for all nodes moves no
+address.
+"""
 _MISSES = 3
 
 
 class GatewayWatch:
-    """A router counts only once it has answered, so LANs without one, and routers that ignore pings, are no trouble.
+    """Tracks whether the router of each network path responds to pings.
+
+    A router is tracked only once it has responded, so LANs without a router, and routers that ignore pings, are never
+    reported as lost.
 
     Args:
-        on_change: called when a path is lost or back.
+        on_change: called when a path is lost or comes back.
     """
 
     def __init__(self, list_paths: Callable[[], Set[Path]], on_change: Callable[[], None]) -> None:
@@ -60,6 +65,6 @@ class GatewayWatch:
 
 
 async def _ping_router(interface: str, ipv6: bool) -> bool:
-    """Return whether there is a router, and it answers. Raises OSError."""
+    """Return whether the interface has a router that responds to a ping. Raises OSError."""
     gateway = await trio.to_thread.run_sync(lambda: kernel.find_gateway(interface, ipv6=ipv6))
     return gateway is not None and bool(await ping([gateway], _INTERVAL_S, ipv6=ipv6, interface=interface))

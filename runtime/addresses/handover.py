@@ -1,9 +1,9 @@
-"""Moves an address from a holder that still runs to a successor, so that no connection fails.
+"""Gracefully moves a floating address from its running holder to a successor, without breaking connections.
 
-1. The holder asks the willing candidates in turn. The first fit one raises its priority, and forwards the packets of
-   connections that it does not know to the holder (`connections`).
-2. The holder keeps the address on its loopback interface, and resigns. The successor announces the address.
-3. While the former holder has connections, it renews both leases.
+1. The holder asks the preferred candidates in turn. The first healthy one raises its VRRP priority, and forwards the
+   packets of connections that it does not know to the holder (`connections`).
+2. The holder keeps the address on its loopback interface, and lowers its priority. The successor announces the address.
+3. While the former holder has open connections, it renews the leases for the forwarding and the loopback address.
 """
 
 from __future__ import annotations
@@ -25,25 +25,26 @@ from runtime.peers.nodes import Nodes
 log = structlog.get_logger()
 
 TAKEOVER_S = 5.0
-"""How long the successor has its raised priority, and is waited for."""
+"""How long the successor keeps its raised priority, and how long the holder waits for it."""
 LONGEST_S = 600.0
-"""How long open connections stay at the former holder."""
+"""The maximum time that open connections are kept on the former holder."""
 _RENEW_S = connections.LEASE_S / 4
 _POLL_S = 0.02
 _LOOK_S = 0.5
 
 
 class Handover:
-    """One handover, at the holder.
+    """Runs one handover of a floating address, on the node that currently holds it.
 
     Args:
         on_change: called when `weight` has changed, and at the end.
 
     Attributes:
-        weight: what the handover adds to this node's priority; None when that is as for any unwilling node.
-        has_succeeded: whether the successor has got the address.
+        weight: the amount that the handover adds to this node's priority; None to use the normal weight of a node that
+            should not hold the address.
+        has_succeeded: whether the successor has taken the address.
         moved: set when a successor has the address, or none was found.
-        ended: set when this node has no more connections at the address.
+        ended: set when this node has no more connections on the address.
     """
 
     def __init__(self, nodes: Nodes, address: str, site: Site, on_change: Callable[[], None]) -> None:
@@ -57,10 +58,10 @@ class Handover:
         self.moved = trio.Event()
         self.ended = trio.Event()
         self.scope = trio.CancelScope()
-        """Cancel it to give up the open connections."""
+        """Cancel this scope to abandon the open connections."""
 
     async def run(self, successors: Sequence[str], on_moved: Callable[[], None]) -> None:
-        """Hand the address to the first of `successors` that takes it. Without one, only the priority decides."""
+        """Hand the address to the first of `successors` that accepts it. If none does, VRRP priorities alone decide."""
         try:
             with self.scope:
                 if await self._find_successor(successors):
@@ -105,16 +106,16 @@ class Handover:
         self._set_weight(Weight.RESIGNED)
         while await self._is_held():  # noqa: ASYNC110 - another process removes it
             await trio.sleep(_POLL_S)
-        # From here on, this node takes the address back if the successor does not come.
+        # From here on, this node takes the address back if the successor fails to take it.
         self._set_weight(None)
         while not await self._has_arrived(self._successor):  # noqa: ASYNC110 - another machine adds it
             await trio.sleep(_POLL_S)
 
     async def _keep_connections(self) -> None:
-        """Return when the last connection has ended, or this node holds the address again."""
+        """Renew the leases until the last connection has ended, or this node holds the address again."""
         renew_at_s = -math.inf
         while True:
-            # Also before the first look, since clients may not have heard of the successor yet.
+            # Sleep even before the first check, since clients may not have learned of the successor yet.
             await trio.sleep(_LOOK_S)
             if await self._is_held() or not await trio.to_thread.run_sync(connections.has_open, self._address):
                 return

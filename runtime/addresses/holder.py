@@ -1,7 +1,8 @@
-"""Keeps keepalived in step with the floating addresses on LANs, from the first address to the last.
+"""Keeps this node's keepalived in sync with the cluster's floating IP addresses on LANs.
 
-The state only names the candidates. They choose the holder by VRRP, which needs neither a quorum nor a daemon. Before a
-node takes part, it meets the other candidates, so that it hears the holder and does not claim the address.
+The replicated state only names the candidate nodes for an address. The candidates elect the holder with VRRP, which
+needs neither a Raft quorum nor a running daemon. Before a node joins the election, it exchanges VRRP source addresses
+with the other candidates, so that it hears the current holder and does not claim the address itself.
 """
 
 from __future__ import annotations
@@ -53,10 +54,15 @@ log = structlog.get_logger()
 
 LOOK_S = 1.0
 DAEMON_LEASE_S = 20.0
-"""How long a node keeps its addresses after its daemon has crashed or frozen. Until then the kernel and HAProxy serve
-with what they know; later they would miss the replicas that have moved."""
+"""How long a node keeps its addresses after its daemon has crashed or frozen.
+
+Until then, the kernel and HAProxy keep serving with their last configuration. After longer, they would miss replicas
+that have moved.
+"""
 _PROXY_START_S = 15.0
-"""How long HAProxy may take to start for the first domain. Without it, the fastest node would take all addresses."""
+"""How long HAProxy may take to start for the first domain. Without this grace period, the fastest node would take all
+addresses.
+"""
 _MEET_AGAIN_S = 3.0
 _LAST_REQUESTS_S = 5.0
 
@@ -70,14 +76,14 @@ class Proxy(Protocol):
     def is_alive(self) -> bool: ...
 
     def end_keep_alives(self) -> None:
-        """Close each connection of a client after its next response."""
+        """Close each client connection after its next response."""
 
 
 class AddressHolder:
-    """This node's part in holding the floating addresses.
+    """Manages this node's participation in the VRRP election for each floating address.
 
     Args:
-        caught_up: returns when the replica is up to date, or when it is no use to wait for that.
+        caught_up: returns when the local state is up to date, or when there is no point in waiting for that.
     """
 
     def __init__(
@@ -101,12 +107,12 @@ class AddressHolder:
         self._updating = trio.Lock()
         self._woken, self._sources_changed = trio.Event(), trio.Event()
         self._nursery: trio.Nursery | None = None
-        """Is there while the replica is up to date and this node has addresses to look after."""
+        """Set while the local state is up to date and this node has addresses to manage."""
         self._own: list[OwnAddress] = []
         self._instances: dict[str, Instance] = {}
         self._told: dict[str, dict[str, str]] = {}
         self._introduced: dict[str, str] = {}
-        """The sources that this node has tried to name to all other candidates."""
+        """The VRRP source addresses that this node has tried to announce to all other candidates."""
         self._handovers: dict[str, Handover] = {}
         self._succeeding_until_s: dict[str, float] = {}
         self._forwarding_until_s: dict[str, float] = {}
@@ -127,7 +133,7 @@ class AddressHolder:
         nodes.serve(ADDRESS_FORWARD, self._forward)
 
     async def run(self) -> None:
-        """Run until cancelled, which leaves keepalived running."""
+        """Run until cancelled. keepalived keeps running afterwards."""
         while not self._is_removed:
             if not self._has_work():
                 await self._wait_for_change()
@@ -141,17 +147,17 @@ class AddressHolder:
         return not self._is_removed and bool(self._list_rows() or self._controls.is_open)
 
     async def _wait_for_change(self) -> None:
-        """Return when the addresses change or, if there are any on LANs, the nodes."""
+        """Wait until the floating addresses change or, if any are on LANs, until the nodes change."""
         inputs = self._fsm.state.select("addresses", "nodes")
         if not _list_lan_rows(self._fsm.state):
             await self._changes.watch().wait()
         await self._fsm.wait_for_change(**inputs)
 
     async def _hold(self) -> None:
-        """Return when this node is a candidate for no address any more, and has none."""
+        """Manage keepalived until this node is no longer a candidate for any address, and holds none."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._renew_lease)
-            # An old state may have an address that was deleted and given to another machine since.
+            # A stale state may contain an address that has since been deleted and given to another machine.
             await self._caught_up()
             record = self._controls.load()
             self._instances, self._told = record.instances, {**record.told, **self._told}
@@ -182,7 +188,7 @@ class AddressHolder:
             await trio.sleep(LOOK_S)
 
     def _list_rows(self) -> list[FloatingAddress]:
-        """Return the addresses on LANs for which this node is a candidate."""
+        """Return the floating addresses on LANs for which this node is a candidate."""
         state = self._fsm.state
         node = state.nodes.get(self._node_id)
         if node is None or not state.addresses:
@@ -211,7 +217,7 @@ class AddressHolder:
         return {(each.interface, ":" in each.address) for each in self._instances.values()}
 
     async def _introduce(self) -> None:
-        """Name this node's sources to each other candidate, and again when they change."""
+        """Send this node's VRRP source addresses to every other candidate, and again whenever they change."""
         known: dict[str, dict[str, str]] = {}
 
         async def meet(node_id: str, sources: dict[str, str]) -> None:
@@ -236,7 +242,10 @@ class AddressHolder:
                 await self._sources_changed.wait()
 
     def _note(self, sources: Sources) -> None:
-        """A source that is no longer named stays, since the node's link may be down only for a moment."""
+        """Record another node's VRRP source addresses.
+
+        A source that is no longer listed is kept, since the node's link may be down only briefly.
+        """
         known = self._told.get(sources.node_id, {})
         kept = {address: source for address, source in known.items() if address in self._fsm.state.addresses}
         self._told[sources.node_id] = kept | sources.by_address
@@ -247,7 +256,7 @@ class AddressHolder:
         return Sources(self._node_id, self._list_sources(await trio.to_thread.run_sync(kernel.read_addresses)))
 
     async def _update(self) -> None:
-        """Bring keepalived in step, and keep what prevents that as the problem of all addresses."""
+        """Bring keepalived in sync with the state. A failure is recorded as the problem of all addresses."""
         async with self._updating:
             if self._nursery is None or self._is_removed:
                 return
@@ -277,7 +286,7 @@ class AddressHolder:
         self._controls.renew_lease(self._lease_s)
         self._controls.expect_proxy(self._proxy.pid_file if self._expects_proxy() else None)
         self._controls.set_weights({address: self._weigh(each) for address, each in instances.items()})
-        # Recorded first, so that the next daemon knows each address that keepalived may have added.
+        # Save the record first, so that the next daemon knows every address that keepalived may have added.
         self._told = {node_id: told for node_id, told in self._told.items() if node_id in self._fsm.state.nodes}
         self._controls.save(Record(self._instances | instances, self._told))
         await self._keepalived.use(render_config(list(instances.values()), self._controls.path))
@@ -289,7 +298,7 @@ class AddressHolder:
         state, instances = self._fsm.state, {}
         for address, site in self._find_sites(self._own).items():
             row = state.addresses[address]
-            # keepalived would take an address of the machine's own from it.
+            # keepalived would take away an address that is the machine's own.
             if self._find_foreign(address, self._own) is not None:
                 continue
             if self._introduced.get(address) != site.source:
@@ -303,25 +312,27 @@ class AddressHolder:
                 source=site.source,
                 peers=add_former_peers(peers, site, self._instances.get(address)),
             )
-        # A node that has lost its label stays until it has handed the address over.
+        # A node that has lost its label stays in the election until it has handed the address over.
         moving = (address for address, handover in self._handovers.items() if not handover.moved.is_set())
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
     def _find_foreign(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
-        """Return the address if the machine has it, and this node's keepalived cannot have added it."""
+        """Return the machine's own copy of the address if it has one that this node's keepalived did not add."""
         holding = find_holding(address, own)
-        # Until the record is loaded, any single address may be keepalived's.
+        # Until the record is loaded, any address without a subnet may be keepalived's.
         may_be_ours = address in self._instances or self._nursery is None
         return None if holding is None or (holding.is_single and may_be_ours) else holding
 
     async def _release(self) -> None:
-        """End keepalived. If it was killed, remove its addresses, for which another node answers by now."""
+        """Stop keepalived. If it was killed, remove its leftover addresses, which another node holds by now."""
         for orphan in await release(self._keepalived, self._instances):
             log.warning("orphaned_address_removed", address=orphan.ip, interface=orphan.interface)
         self._own = await trio.to_thread.run_sync(kernel.read_addresses)
 
     async def _end(self) -> None:
-        """End keepalived. Its files stay while a handover has connections, which keeps this part running."""
+        """Stop keepalived. Its files are kept while a handover has open connections, so this component keeps
+        running.
+        """
         if self._controls.is_open:
             await self._release()
             self._instances = {}
@@ -359,7 +370,10 @@ class AddressHolder:
         self._wake()
 
     def _start_handovers(self, nursery: trio.Nursery) -> None:
-        """Each unwilling holder tries once. If it finds no successor, the next fit node outranks it."""
+        """Start a handover for each address that this node holds but should give up.
+
+        Each handover is tried once. If it finds no successor, the next healthy node wins by priority.
+        """
         for address, handover in list(self._handovers.items()):
             if address not in self._fsm.state.addresses:
                 handover.scope.cancel()
@@ -394,7 +408,7 @@ class AddressHolder:
             raise EngineRefusal(str(error)) from error
 
     async def _end_forwarding(self, until_s: float) -> None:
-        """Delete the rules whose lease has ended by `until_s`."""
+        """Delete the forwarding rules whose lease has ended by `until_s`."""
         for address in [address for address, end_s in self._forwarding_until_s.items() if end_s <= until_s]:
             del self._forwarding_until_s[address]
             self._succeeding_until_s.pop(address, None)
@@ -418,7 +432,7 @@ class AddressHolder:
         return report
 
     def _list_problems(self, address: str, own: Sequence[OwnAddress]) -> Iterator[str]:
-        """Yield why this node cannot hold the address or does so only as the last resort, the worst reason first."""
+        """Yield the reasons why this node cannot hold the address, or only as a last resort, worst first."""
         row = next((row for row in self._list_rows() if row.address == address), None)
         if row is None:
             yield "the node is not a candidate"
@@ -444,7 +458,7 @@ class AddressHolder:
             yield "the node is drained, in maintenance or shutting down"
 
     def list_held(self) -> list[tuple[str, bool]]:
-        """Return each address that this node is a candidate for, and whether it had the address at the last look."""
+        """Return (address, was held at the last poll) for each address for which this node is a candidate."""
         return [(row.address, find_holding(row.address, self._own) is not None) for row in self._list_rows()]
 
     @property
@@ -452,13 +466,13 @@ class AddressHolder:
         return bool(self._instances or self._handovers)
 
     def announce_restart(self, grace_s: float) -> None:
-        """Keep the addresses for `grace_s` after this daemon has ended."""
+        """Keep the addresses for `grace_s` after this daemon exits, to cover a planned restart."""
         self._lease_s = max(grace_s, DAEMON_LEASE_S)
         if self._controls.is_open:
             self._controls.renew_lease(self._lease_s)
 
     async def hand_over(self) -> None:
-        """Give all addresses away, and let open requests end. For a machine that shuts down or leaves the cluster."""
+        """Hand over all addresses and let open requests finish, before the machine shuts down or leaves the cluster."""
         self._is_stopping = True
         await self._update()
         handovers = list(self._handovers.values())
@@ -470,7 +484,7 @@ class AddressHolder:
                 await handover.ended.wait()
 
     async def remove(self) -> None:
-        """End keepalived for good and remove its addresses and files, when this node has left the cluster."""
+        """Stop keepalived permanently and remove its addresses and files, after this node has left the cluster."""
         await self.hand_over()
         async with self._updating:
             self._is_removed = True

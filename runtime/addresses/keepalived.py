@@ -1,7 +1,8 @@
-"""The process of keepalived, which outlives the daemon: a parent, and a child that speaks VRRP.
+"""Manages the keepalived process that holds floating addresses. It keeps running when the daemon exits.
 
-It has its own configuration and pid files, so a keepalived of the machine's owner is not affected. The parent starts a
-child that has ended again, and the child gives its addresses up when the parent ends.
+It has its own configuration and pid files, so a keepalived that the machine's owner runs is not affected. It consists
+of a parent and a child that speaks VRRP. The parent restarts the child if it exits, and the child gives up its
+addresses when the parent exits.
 """
 
 from __future__ import annotations
@@ -27,11 +28,11 @@ _MAX_MESSAGES_BYTES = 1 << 20
 
 
 class KeepalivedError(Exception):
-    """keepalived is missing, does not start, or refuses a configuration."""
+    """keepalived is missing, does not start, or rejects a configuration."""
 
 
 def find_program() -> str:
-    """Return the path of keepalived. Raises KeepalivedError, also if this user cannot run it."""
+    """Return the path of keepalived. Raises KeepalivedError if it is missing or this user cannot run it."""
     path = shutil.which("keepalived", path=f"{os.environ.get('PATH', '')}:{_PATH}")
     if path is None:
         raise KeepalivedError("keepalived is not installed: apt-get install keepalived, or the package of your system")
@@ -41,7 +42,10 @@ def find_program() -> str:
 
 
 async def check_program() -> None:
-    """Raise KeepalivedError unless this machine has a keepalived that accepts Hivemind's configuration; or OSError."""
+    """Check that this machine has a keepalived that accepts Hivemind's configuration.
+
+    Raises KeepalivedError or OSError.
+    """
     program = find_program()
     example = vrrp.Instance(address="127.0.0.2", router_id=1, interface="example", source="127.0.0.1")
     with tempfile.TemporaryDirectory(dir="/run") as name:
@@ -79,7 +83,9 @@ class Keepalived:
         return self._find(self._started_pid) is not None
 
     def _find(self, pid_file: Path) -> int | None:
-        """Return the process in the file, unless it has ended or its id belongs to another program by now."""
+        """Return the pid from the file, or None if that process has exited or the pid now belongs to another
+        program.
+        """
         try:
             pid = int(pid_file.read_text())
             arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
@@ -88,9 +94,9 @@ class Keepalived:
         return pid if os.fsencode(self._config) in arguments else None
 
     async def use(self, config: str) -> None:
-        """Start keepalived with `config`, or reload it if it has another one. A reload moves no address.
+        """Start keepalived with `config`, or reload it if its configuration differs. A reload moves no address.
 
-        Raises KeepalivedError, OSError. A running keepalived then goes on as before.
+        Raises KeepalivedError or OSError, in which case a running keepalived continues unchanged.
         """
         if self.is_running() and self._config.read_text() == config:
             return
@@ -109,8 +115,8 @@ class Keepalived:
         command = [program, "--vrrp", "--dont-fork", "--log-console", "--no-syslog", "--use-file", str(self._config)]
         command += ["--pid", str(self._parent_pid), "--vrrp_pid", str(self._child_pid)]
         with self._messages.open("ab") as messages:
-            # The shell ends at once, so that keepalived is nobody's child. With the daemon's environment, keepalived
-            # would report to systemd in the daemon's name.
+            # The shell exits immediately, which detaches keepalived from the daemon. With the daemon's environment,
+            # keepalived would send systemd notifications in the daemon's name.
             await trio.run_process(
                 ["/bin/sh", "-c", _START, "sh", str(self._started_pid), *command],
                 stdin=subprocess.DEVNULL,
@@ -120,7 +126,7 @@ class Keepalived:
                 cwd="/",
                 start_new_session=True,
             )
-        # Until the child is there, the signal for a reload would end the parent.
+        # Until the child exists, the reload signal would terminate the parent.
         with trio.move_on_after(_TIMEOUT_S):
             while self._find(self._child_pid) is None:  # noqa: ASYNC110 - another process starts
                 await trio.sleep(_POLL_S)
@@ -129,7 +135,7 @@ class Keepalived:
         raise KeepalivedError(f"keepalived does not start: {_quote_last(self._messages.read_bytes())}")
 
     async def stop(self) -> None:
-        """End keepalived, which gives up its addresses and tells the other candidates."""
+        """Stop keepalived, which gives up its addresses and notifies the other candidates."""
         pid_files = (self._started_pid, self._child_pid)
         for ending in (signal.SIGTERM, signal.SIGKILL):
             for pid in filter(None, map(self._find, pid_files)):
@@ -138,12 +144,12 @@ class Keepalived:
             with trio.move_on_after(_TIMEOUT_S):
                 while any(map(self._find, pid_files)):  # noqa: ASYNC110 - another process ends
                     await trio.sleep(_POLL_S)
-        # keepalived does not start if any process has the id in its pid file.
+        # keepalived refuses to start if any process has the pid in its pid file.
         for path in (*pid_files, self._parent_pid):
             path.unlink(missing_ok=True)
 
     def limit_messages(self) -> None:
-        """Empty the file with keepalived's messages if it is long."""
+        """Truncate keepalived's log file if it has grown too large."""
         with suppress(FileNotFoundError):
             if self._messages.stat().st_size > _MAX_MESSAGES_BYTES:
                 os.truncate(self._messages, 0)

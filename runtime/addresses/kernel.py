@@ -1,4 +1,7 @@
-"""Reads and changes the kernel's addresses (rtnetlink(7)). All functions block briefly, and raise OSError."""
+"""Reads and changes the machine's IP addresses through rtnetlink(7).
+
+All functions block briefly and raise OSError.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,11 @@ _GET_FLAGS, _RUNNING = 0x8913, 0x40
 
 
 class OwnAddress(Struct, frozen=True):
-    """`ip` is the text of `address` without its prefix length. Making it is slow, and each container has a link."""
+    """An IP address on one of this machine's interfaces.
+
+    `ip` is `address` as a string, without the prefix length. It is precomputed because formatting is slow, and there is
+    an interface for every container.
+    """
 
     interface: str
     address: ipaddress.IPv4Interface | ipaddress.IPv6Interface
@@ -42,12 +49,12 @@ class OwnAddress(Struct, frozen=True):
 
     @property
     def is_single(self) -> bool:
-        """Whether it has no subnet, like every floating address."""
+        """Whether this is a host address (/32 or /128) without a subnet, as all floating addresses are."""
         return self.address.network.num_addresses == 1
 
 
 def read_addresses() -> list[OwnAddress]:
-    """Return the usable addresses of this machine, the primary ones of each interface first."""
+    """Return this machine's usable addresses, with each interface's primary addresses first."""
     names, found = dict(socket.if_nameindex()), []
     for body in dump(rtnetlink.PROTOCOL, _GET_ADDRESS, rtnetlink.ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
         family, bits, flags, _, index = rtnetlink.ADDRESS.unpack_from(body)
@@ -65,7 +72,7 @@ def has_carrier(interface: str) -> bool:
 
 
 def find_gateway(interface: str, *, ipv6: bool) -> str | None:
-    """Return the router of the preferred default route through `interface`."""
+    """Return the gateway of the preferred default route through `interface`, or None."""
     family, index, found = socket.AF_INET6 if ipv6 else socket.AF_INET, socket.if_nametoindex(interface), []
     for body in dump(rtnetlink.PROTOCOL, _GET_ROUTE, rtnetlink.ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)):
         _, bits, _, _, table, *_ = rtnetlink.ROUTE.unpack_from(body)
@@ -78,18 +85,18 @@ def find_gateway(interface: str, *, ipv6: bool) -> str | None:
 
 
 def add_address(address: str, interface: str, lifetime_s: int = _FOR_EVER) -> None:
-    """Add the single address. It is never chosen as a source."""
+    """Add a host address (/32 or /128) to the interface. The kernel never uses it as a source address."""
     lifetimes = attribute(_IFA_LIFETIMES, struct.pack("=4I", 0, lifetime_s, 0, 0))
     _request(_NEW_ADDRESS, _encode(address, interface) + lifetimes, _CREATE_OR_REPLACE)
 
 
 def lease_on_loopback(address: str, lifetime_s: int) -> None:
-    """Make the address a local one, until the kernel removes it after `lifetime_s`. It is never chosen as a source."""
+    """Add the address to the loopback interface for `lifetime_s`. It is never used as a source address."""
     add_address(address, LOOPBACK, lifetime_s)
 
 
 def remove_address(address: str, interface: str) -> None:
-    """Remove the single address, if it is there. The same address with a subnet stays: it is the machine's own."""
+    """Remove a host address if present. The same address with a subnet is the machine's own, and is kept."""
     try:
         _request(_DELETE_ADDRESS, _encode(address, interface))
     except OSError as error:

@@ -1,6 +1,7 @@
-"""Lets a server that listens at some addresses of its machine answer at the floating addresses, too.
+"""Lets a server that is bound to specific addresses also listen on the floating IP addresses.
 
-Every node listens at them all the time, so the one that takes an address over answers at once, also without a quorum.
+Every node listens on them at all times, so the node that takes over an address responds immediately, even without a
+quorum.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ _MAX_PAUSE_S = 30.0
 
 
 def list_uncovered(state: State, listening: Collection[str]) -> tuple[str, ...]:
-    """Return the floating addresses that sockets at the addresses `listening` do not answer.
+    """Return the floating addresses that are not covered by sockets bound to the addresses in `listening`.
 
-    ``0.0.0.0`` and ``::`` each cover one version of IP. A server that listens only on loopback stays private.
+    ``0.0.0.0`` and ``::`` each cover one IP version. A server that listens only on loopback stays private, so the
+    result is then empty.
     """
     if not state.addresses:
         return ()
@@ -38,7 +40,7 @@ def list_uncovered(state: State, listening: Collection[str]) -> tuple[str, ...]:
 
 
 class AddressChanges:
-    """Wakes tasks when the table of floating addresses changes, and at no other entry of the log."""
+    """Wakes tasks when the table of floating addresses changes, but not on other log entries."""
 
     def __init__(self, fsm: StateMachine) -> None:
         self._fsm = fsm
@@ -57,9 +59,10 @@ class AddressChanges:
         return self._changed
 
     async def serve_uncovered(self, listening: Collection[str], serve: Callable[[str], Awaitable[None]]) -> None:
-        """Keep `serve(address)` running for each address of `list_uncovered`, until cancelled.
+        """Keep `serve(address)` running for each address from `list_uncovered`, until cancelled.
 
-        After an OSError, such as a port that another program holds at that address, it is logged and called again.
+        If it raises OSError, for example because another program has the port, the error is logged and the call is
+        retried.
         """
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)

@@ -1,7 +1,7 @@
-"""Finds the interface for an address, and asks its LAN whether another machine uses the address.
+"""Finds the interface for a floating address, and probes its LAN for another machine that uses the address.
 
-The questions name no address of this machine, so they change no neighbour's cache: ARP probes as in RFC 5227, and
-neighbour solicitations as in the duplicate address detection of RFC 4862.
+The probes contain none of this machine's addresses, so they do not change any neighbour's cache. They are ARP probes as
+in RFC 5227, and neighbour solicitations as in the duplicate address detection of RFC 4862.
 """
 
 from __future__ import annotations
@@ -33,14 +33,16 @@ _MAC_BYTES = 6
 
 
 class Link(Struct, frozen=True):
-    """An interface of this machine. `mac` is empty for one without Ethernet, such as a tunnel."""
+    """A network interface of this machine. `mac` is empty if it is not Ethernet, such as a tunnel."""
 
     name: str
     mac: bytes
     addresses: tuple[ipaddress.IPv4Interface | ipaddress.IPv6Interface, ...]
 
     def find_subnet(self, address: Address) -> Subnet | None:
-        """Return the narrowest subnet with the address. A single address, such as a floating one, is no subnet."""
+        """Return the narrowest subnet that contains the address. Host addresses, such as floating ones, do not
+        count.
+        """
         subnets = (each.network for each in self.addresses if address in each.network)
         return min((each for each in subnets if each.num_addresses > 1), key=_count_addresses, default=None)
 
@@ -76,7 +78,7 @@ def choose_link(links: Collection[Link], address: str, interface: str | None) ->
 
 
 async def probe(request: ProbeRequest) -> ProbeResult:
-    """Look for the address on this machine and on its LAN. Takes 1.5 s if nobody answers."""
+    """Check whether this machine or another on its LAN has the address. Takes 1.5 s if nothing responds."""
     address = ipaddress.ip_address(request.address)
     links = await trio.to_thread.run_sync(read_links)
     for own in links:
@@ -90,7 +92,7 @@ async def probe(request: ProbeRequest) -> ProbeResult:
     result = ProbeResult(interface=link.name, subnet="" if subnet is None else str(subnet))
     for problem in _list_problems(link, subnet, address):
         return replace(result, problem=problem)
-    # Without a carrier, questions are lost without an error.
+    # Without a carrier, probes are lost without an error.
     statistics = (await trio.to_thread.run_sync(psutil.net_if_stats)).get(link.name)
     if statistics is None or not statistics.isup:
         return replace(result, problem=f"cannot probe it, because {link.name} is down")
@@ -111,7 +113,7 @@ def _list_problems(link: Link, subnet: Subnet | None, address: Address) -> Itera
 
 
 async def _ask(link: Link, address: Address) -> str:
-    """Return the hardware address of a machine that claims `address`, or "". Raises OSError."""
+    """Send probes and return the MAC address of a machine that claims `address`, or "". Raises OSError."""
     if address.version == 4:
         protocol, to, question = _ARP, b"\xff" * _MAC_BYTES, _make_arp_probe(link.mac, address.packed)
     else:

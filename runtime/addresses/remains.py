@@ -1,4 +1,7 @@
-"""What a node's daemon leaves running for its floating addresses, as other programs of the machine see it."""
+"""Cleans up the keepalived process, floating addresses and files that a node's daemon leaves behind.
+
+Other programs on the machine can use it after the daemon has exited.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ def find_folder(cluster_id: str, node_id: str) -> MemoryFolder:
 
 
 async def release(keepalived: Keepalived, addresses: Collection[str]) -> list[kernel.OwnAddress]:
-    """End keepalived, and remove and return those of `addresses` that it has left behind. Raises OSError."""
+    """Stop keepalived, then remove and return any of `addresses` that it left behind. Raises OSError."""
     await keepalived.stop()
     own = await trio.to_thread.run_sync(kernel.read_addresses)
     orphans = [each for each in own if each.ip in addresses and each.is_single and each.interface != kernel.LOOPBACK]
@@ -27,7 +30,7 @@ async def release(keepalived: Keepalived, addresses: Collection[str]) -> list[ke
 
 
 async def remove_all(folder: MemoryFolder) -> None:
-    """Remove keepalived, its addresses and its files, after the daemon has ended for good. Raises OSError."""
+    """Remove keepalived, its addresses and its files, after the daemon has exited permanently. Raises OSError."""
     controls = Controls(folder)
     if controls.is_open:
         await release(Keepalived(folder.path), controls.load().instances)

@@ -1,4 +1,4 @@
-"""What nodes ask each other about floating addresses. All calls raise GatewayError."""
+"""The node-to-node RPCs for floating IP addresses. All calls can raise GatewayError."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from runtime.peers.nodes import NOTHING, Service
 
 
 class AddressStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One floating address on one node.
+    """The status of one floating address on one node.
 
     Attributes:
-        held: whether the kernel has the address.
-        interface: where the node has it, or would have it; "" if it has no such interface.
-        problem: why the node cannot hold the address, or does so only as the last resort.
+        held: whether the address is configured in the kernel.
+        interface: the interface on which the node has or would have the address; "" if there is none.
+        problem: why the node cannot hold the address, or can only as a last resort.
     """
 
     held: bool = False
@@ -27,14 +27,14 @@ class ProbeRequest(Struct, frozen=True):
 
 
 class ProbeResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What one node finds out about an address.
+    """The result of one node's probe for an address.
 
     Attributes:
-        interface: the node's interface for the address; "" if it has none, and so has not asked.
+        interface: the node's interface for the address; "" if it has none, and therefore sent no probe.
         subnet: the interface's subnet that contains the address; "" if there is none.
-        used_by: the hardware address of a machine that has the address.
+        used_by: the MAC address of a machine that has the address.
         is_own: whether this node has the address.
-        problem: why the node could not hold the address, or could not ask for it.
+        problem: why the node could not hold the address, or could not probe for it.
     """
 
     interface: str = ""
@@ -45,14 +45,17 @@ class ProbeResult(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Sources(Struct, frozen=True):
-    """For each floating address, the own address from which a node speaks VRRP."""
+    """A node's VRRP source address for each floating address."""
 
     node_id: str
     by_address: dict[str, str]
 
 
 class ForwardRequest(Struct, frozen=True):
-    """`source` is the holder's own address. With `take`, the handover begins; without, it goes on."""
+    """A request to forward a floating address's existing connections to the holder during a handover.
+
+    `source` is the holder's own address. `take` is true to start the handover, and false to renew the forwarding.
+    """
 
     address: str
     source: str
@@ -60,19 +63,19 @@ class ForwardRequest(Struct, frozen=True):
 
 
 class OpenConnections(Struct, frozen=True):
-    """The TCP connections at an address, each as the address and port of the client, and those of the server."""
+    """The open TCP connections on a floating address, each as ((client IP, port), (server IP, port))."""
 
     address: str
     connections: list[tuple[tuple[str, int], tuple[str, int]]]
 
 
 ADDRESS_STATUS = Service("address.status", NOTHING, dict[str, AddressStatus], 2.0)
-"""Answers by address, for those that the node is a candidate for or still has."""
+"""Returns the status of each address that the node is a candidate for or still holds."""
 ADDRESS_PROBE = Service("address.probe", ProbeRequest, ProbeResult, 8.0)
-"""Asks the node's LAN for the address, which takes up to 2 s."""
+"""Probes the node's LAN for the address, which takes up to 2 s."""
 ADDRESS_MEET = Service("address.meet", Sources, Sources, 3.0)
-"""Exchanges the sources. When it returns, the called node's adverts go to the caller, too."""
+"""Exchanges VRRP source addresses. Once it returns, the called node also sends its VRRP adverts to the caller."""
 ADDRESS_FORWARD = Service("address.forward", ForwardRequest, NOTHING, 3.0)
-"""Asks a node to be the successor in a handover. An unfit node refuses."""
+"""Asks a node to become the successor in a handover. An unhealthy node refuses."""
 ADDRESS_CONNECTIONS = Service("address.connections", OpenConnections, NOTHING, 3.0)
-"""From the holder to the other candidates, which reset these connections if they have to take over."""
+"""Sends the holder's open connections to the other candidates, which reset them if they have to take over."""

@@ -1,4 +1,4 @@
-"""Where on this machine each floating address belongs, and who the other candidates are there. Pure."""
+"""Chooses the interface, VRRP source address and VRRP peers for each floating address on this machine."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MOST_FORMER_PEERS = 16
 
 
 class Site(Struct, frozen=True):
-    """The interface for an address, and the node's own address from which it speaks VRRP there."""
+    """The interface for a floating address, and the node's own address from which it sends VRRP there."""
 
     interface: str
     source: str
@@ -26,11 +26,11 @@ class Site(Struct, frozen=True):
 def find_site(
     row: FloatingAddress, own: Sequence[OwnAddress], advertised: str, floating: Collection[str]
 ) -> Site | None:
-    """Return the site of `row`; None if this machine has none.
+    """Return the interface and source address for the floating address `row`, or None if none fits.
 
     Args:
-        advertised: the address at which the other nodes reach this one.
-        floating: all floating addresses, none of which may be a source.
+        advertised: the address at which the other nodes reach this node.
+        floating: all floating addresses, none of which may be used as a source.
     """
     wanted = ipaddress.ip_address(row.address)
     usable: dict[str, list[ipaddress.IPv4Interface | ipaddress.IPv6Interface]] = {}
@@ -43,7 +43,7 @@ def find_site(
         return None
 
     def rank(each: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> tuple[bool, bool, bool]:
-        # Global IPv6 addresses come and go with the provider's prefix and with privacy extensions.
+        # Prefer link-local: global IPv6 addresses change with the provider's prefix and with privacy extensions.
         is_lasting = each.version == 6 and each.ip.is_link_local
         return str(each.ip) == advertised, is_lasting, wanted in each.network
 
@@ -53,11 +53,11 @@ def find_site(
 def list_peers(
     address: str, site: Site, others: Iterable[Node], told: Mapping[str, Mapping[str, str]], own: Sequence[OwnAddress]
 ) -> tuple[str, ...]:
-    """Return the sources of the other candidates.
+    """Return the VRRP source addresses of the other candidates.
 
     Args:
-        told: the sources that nodes have named, by node id and address. A node that has named none is expected at its
-            advertised address, if that is on the site's link.
+        told: the source addresses that nodes have reported, by node id and floating address. For a node that has
+            reported none, its advertised address is used if that is on the site's link.
     """
     version = ipaddress.ip_address(address).version
     subnets = [each.address.network for each in own if each.interface == site.interface]
@@ -72,10 +72,10 @@ def list_peers(
 
 
 def add_former_peers(peers: tuple[str, ...], site: Site, before: Instance | None) -> tuple[str, ...]:
-    """Return `peers` and the latest other peers of `before`, if that was on the same interface.
+    """Return `peers` plus the most recent other peers of `before`, if that was on the same interface.
 
-    A node that ceases to be a candidate while its daemon is down still runs keepalived, which would claim the address
-    as soon as it heard no adverts.
+    A node that stops being a candidate while its daemon is down still runs keepalived, which would claim the address as
+    soon as it stopped hearing adverts.
     """
     if before is None or before.interface != site.interface:
         return peers
@@ -84,7 +84,7 @@ def add_former_peers(peers: tuple[str, ...], site: Site, before: Instance | None
 
 
 def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """Return None for a host name. A zone is dropped, since it may be any text."""
+    """Parse an IP address, or return None for a host name. A zone is dropped, since it may be any text."""
     try:
         return ipaddress.ip_address(text.partition("%")[0])
     except ValueError:
@@ -92,5 +92,8 @@ def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
 
 
 def find_holding(address: str, own: Iterable[OwnAddress]) -> OwnAddress | None:
-    """Return the address where the LAN can reach it. On the loopback interface it only serves open connections."""
+    """Return this machine's entry for the address if it is reachable from the LAN, otherwise None.
+
+    An address on the loopback interface does not count, because it only serves existing connections.
+    """
     return next((each for each in own if each.ip == address and each.interface != LOOPBACK), None)

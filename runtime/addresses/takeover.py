@@ -1,7 +1,8 @@
-"""Resets the connections that a floating address had at a holder that has died.
+"""Resets the TCP connections of a floating address after its holder has died.
 
-They would otherwise hang for as long as their clients only wait. The holder tells the other candidates of its open
-connections, and its successor makes each client send a packet, which its own kernel answers with a reset.
+Otherwise they would hang for as long as their clients only wait for data. The holder regularly reports its open
+connections to the other candidates. Its successor provokes each client into sending a packet (a "tickle ACK"), to which
+the successor's kernel replies with a reset.
 """
 
 from __future__ import annotations
@@ -24,19 +25,23 @@ log = structlog.get_logger()
 
 _PERIOD_S = 1.0
 _MOST_SHARE = 0.02
-"""Of a core, for reading the kernel's connections. A busy holder therefore reports less often."""
+"""The maximum share of a core to spend on reading the kernel's connections. A busy holder therefore reports less
+often.
+"""
 _MOST_CONNECTIONS = 10_000
 _PAUSES_S = (0.0, 1.0, 2.0, 4.0)
-"""Before each attempt: routers learn of the new holder a moment after it has the address."""
+"""The delay before each reset attempt. Routers learn of the new holder only a moment after it takes the address."""
 
 
 class Takeovers:
-    """Serves ADDRESS_CONNECTIONS.
+    """Reports this node's open connections to other candidates, and resets inherited ones after a takeover.
+
+    It serves the ADDRESS_CONNECTIONS RPC.
 
     Args:
-        list_held: returns the addresses that this node has now.
+        list_held: returns the addresses that this node currently holds.
         list_others: returns the ids of the other candidates for an address.
-        is_handed_over: whether the former holder of an address still serves its connections.
+        is_handed_over: returns whether the former holder of an address is still serving its connections.
     """
 
     def __init__(
@@ -87,7 +92,11 @@ class Takeovers:
 
 
 def _measure_reading(address: str) -> tuple[OpenConnections, float]:
-    """Also return the seconds of CPU. By the clock, waiting 0.1 s for a core would delay the next report by 5 s."""
+    """Return the address's open connections, and the CPU seconds that reading them took.
+
+    CPU time is used rather than wall time, because waiting 0.1 s for a core would otherwise delay the next report by 5
+    s.
+    """
     began_s = time.thread_time()
     return _read_connections(address), time.thread_time() - began_s
 

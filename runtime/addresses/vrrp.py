@@ -1,8 +1,8 @@
-"""The configuration of keepalived, and the priorities by which the candidates choose a holder (RFC 5798). Pure.
+"""Generates keepalived's configuration, with the VRRP priorities that elect a floating address's holder.
 
-All fit candidates have the same priority. A backup takes the address only from a holder with a lower one, so a node
-that returns moves nothing. Troubles lower the priority and never end the candidacy, so the least troubled node holds
-the address if none is fit.
+All healthy candidates have the same priority. A backup takes the address only from a holder with a lower priority, so a
+node that comes back does not move any address. Problems lower a node's priority but never remove it from the election,
+so if no node is healthy, the one with the least serious problem holds the address. See RFC 5798.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from pathlib import Path
 from msgspec import Struct
 
 ADVERT_S = 0.4
-"""A backup takes over after three intervals and a bit, 1.4 s."""
+"""The VRRP advertisement interval. A backup takes over after slightly more than three intervals, or 1.4 s."""
 _PRIORITY = 150
 _SHELL = Path("/bin").resolve() / "sh"
-"""From version 2.3 on, keepalived refuses a program whose path leads through a link to a folder, as /bin often is."""
+"""From version 2.3 on, keepalived refuses a program whose path contains a symlinked directory, which /bin often is."""
 CHECK_FILE, LEASE_FILE, PROXY_FILE = "check.sh", "lease", "proxy"
 
 CHECK = f"""\
@@ -34,25 +34,34 @@ daemon)
   ;;
 esac 2>/dev/null
 """
-"""`PROXY_FILE` is empty, or has a line with the path of HAProxy's pid file. `LEASE_FILE` has a line with the uptime in
-seconds until which the daemon counts as running."""
+"""The shell script with which keepalived checks HAProxy and the daemon.
+
+`PROXY_FILE` is empty, or contains the path of HAProxy's pid file. `LEASE_FILE` contains the system uptime in seconds
+until which the daemon counts as alive.
+"""
 
 
 class Weight(enum.IntEnum):
-    """What is added to the priority. A worse trouble outweighs each lesser one, and all together leave it above 0."""
+    """Adjustments to a node's VRRP priority.
+
+    A worse problem outweighs each lesser one, and all problems together still leave the priority above 0.
+    """
 
     SUCCESSOR = 100
-    """The highest priority has the shortest wait after the holder has resigned."""
+    """The highest priority has the shortest wait after the holder has resigned, so the successor wins."""
     UNWILLING = -10
     NO_DAEMON = -20
     NO_GATEWAY = -40
     NO_PROXY = -75
     RESIGNED = -254
-    """keepalived's fault state, in which it tells the others to take over at once."""
+    """Puts keepalived in its fault state, in which it tells the other nodes to take over immediately."""
 
 
 class Instance(Struct, frozen=True, kw_only=True):
-    """One address on this node. `source` is the node's own address on `interface`, and `peers` are the others'."""
+    """The VRRP instance for one floating address on this node.
+
+    `source` is this node's own address on `interface`, and `peers` are the other candidates' addresses.
+    """
 
     address: str
     router_id: int
@@ -62,7 +71,7 @@ class Instance(Struct, frozen=True, kw_only=True):
 
 
 def name_address(address: str) -> str:
-    """Return a word for the address that is valid in names of files, instances and nftables tables."""
+    """Return an identifier for the address that is valid in the names of files, instances and nftables tables."""
     return address.replace(".", "_").replace(":", "_")
 
 
@@ -72,7 +81,7 @@ def name_weight_file(address: str) -> str:
 
 
 def render_config(instances: Sequence[Instance], folder: Path) -> str:
-    """Return keepalived.conf for the files in `folder`."""
+    """Return the content of keepalived.conf, which refers to the control files in `folder`."""
     head = """\
 global_defs {
   vrrp_version 3

@@ -1,4 +1,7 @@
-"""Stops the containers of a compose project so that they stay stopped, and restores them. Both can be repeated."""
+"""Stops the containers of a compose project that is being adopted, and restores them on rollback.
+
+Restart policies are disabled so that the containers stay stopped. Both operations are idempotent.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,14 @@ from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, EngineError, EngineUnavailable
 
 _DEPENDENCIES_LABEL = "com.docker.compose.depends_on"
-"""Such as ``db:service_healthy:false,cache:service_started:true``."""
+"""The label's value looks like ``db:service_healthy:false,cache:service_started:true``."""
 RESTORE_TIMEOUT_S = 60.0
 """How long a failing start is retried, and how long a container waits for its dependencies to become healthy."""
 _POLL_S = 0.5
 
 
 class _Member(Struct, frozen=True):
-    """`conditions`: by service, what the container waits for."""
+    """A container of the project. `conditions` maps each service that it depends on to the awaited condition."""
 
     container: AdoptedContainer
     service: str
@@ -39,9 +42,10 @@ async def stop_project(engine: Engine, containers: Sequence[AdoptedContainer]) -
 
 
 async def restore_project(engine: Engine, containers: Sequence[AdoptedContainer]) -> str:
-    """Restore the restart policies, and start what was running. Returns what has failed; "" if nothing has.
+    """Restore the restart policies, and start the containers that were running before.
 
-    Raises EngineUnavailable, after which the call must be repeated.
+    Returns a description of the failures, or "" if there were none. Raises EngineUnavailable, after which the call must
+    be repeated.
     """
     waves = await _sort_in_waves(engine, containers)
     members = [member for wave in waves for member in wave]
@@ -62,7 +66,8 @@ async def restore_project(engine: Engine, containers: Sequence[AdoptedContainer]
             await trio.sleep(_POLL_S)
 
     async def finish_stop(member: _Member) -> None:
-        # The engine continues a stop whose request was interrupted, and would ignore a start until that has ended.
+        # The engine continues a stop whose request was interrupted, and would ignore a start until the stop has
+        # finished.
         if member.container.is_running:
             await attempt(member, lambda: engine.stop(member.container.engine_id))
 
@@ -94,7 +99,7 @@ async def _wait_until_healthy(engine: Engine, members: Sequence[_Member]) -> Non
 
 
 async def _sort_in_waves(engine: Engine, containers: Sequence[AdoptedContainer]) -> list[list[_Member]]:
-    """Return the containers that still exist in groups, each after those that it depends on."""
+    """Return the containers that still exist in dependency order, grouped into waves that can start together."""
     members = []
     for container in containers:
         with suppress(ContainerNotFound):
@@ -106,7 +111,7 @@ async def _sort_in_waves(engine: Engine, containers: Sequence[AdoptedContainer])
     try:
         sorter.prepare()
     except CycleError:
-        # The containers are from different versions of the file.
+        # A cycle means that the containers come from different versions of the compose file.
         return [members]
     while ready := sorter.get_ready():
         waves.append([member for member in members if member.service in ready])
@@ -115,7 +120,7 @@ async def _sort_in_waves(engine: Engine, containers: Sequence[AdoptedContainer])
 
 
 async def _run_for_each(step: Callable[[_Member], Awaitable[None]], members: Sequence[_Member]) -> None:
-    """Run all steps concurrently to their end, and then raise the first EngineError."""
+    """Run `step` for all members concurrently until all have finished, then raise the first EngineError."""
     errors: list[EngineError] = []
 
     async def run(member: _Member) -> None:

@@ -1,4 +1,7 @@
-"""Copies a volume or a folder of a compose project, which it only reads. All functions block, and raise OSError."""
+"""Copies a volume or folder of a compose project that is being adopted, without modifying the source.
+
+All functions block and raise OSError.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _BYTES_PER_CHECK = 8 << 20
 
 
 class ProjectCopy:
-    """The copy of `volume` in the directory `target`. `checkpoint` is as for `TreeCopy`."""
+    """An incremental copy of `volume` into the directory `target`. `checkpoint` is as for `TreeCopy`."""
 
     def __init__(self, volume: AdoptedVolume, target: Path, checkpoint: Callable[[], None]) -> None:
         self.volume = volume
@@ -52,19 +55,19 @@ class ProjectCopy:
         return max(0, sum(sizes) - count_allocated(self.target))
 
     def update(self) -> bool:
-        """Make a pass, and return whether the source has not changed during it."""
+        """Run one copy pass, and return whether the source stayed unchanged during it."""
         is_exact = self.tree.update()
         if not self.volume.docker_volume:
             self._index()
         return is_exact
 
     def record_base(self) -> None:
-        """Record the files of a folder, so that later deploys can tell its edits from the writes of containers."""
+        """Record a folder's files as a baseline, so later deploys can tell the user's edits from containers' writes."""
         if not self.volume.docker_volume:
             write_base(self.target, msgspec.msgpack.encode({path: each for path, (_, each) in self._entries.items()}))
 
     def _index(self) -> None:
-        """Describe the target's files. Only those that this pass has changed are read."""
+        """Update the index of the target's files, reading only the files that this pass has changed."""
         known, self._entries, waiting = self._entries, {}, [""]
         files = VolumeFiles(self.target)
         stores = StoreFinder(files.list_names, files.read_head, lambda path: False)
@@ -78,7 +81,7 @@ class ProjectCopy:
                 if path in known and known[path][0] == stamp:
                     entry = known[path][1]
                 elif (entry := describe_file(place, status)).kind == "other" or not _is_utf8(name + entry.content):
-                    # Deploys describe neither special files nor such names.
+                    # Deploys do not track special files, or names that are not UTF-8.
                     continue
                 elif entry.kind == "file" and (store := stores.find(path)) and not store.is_configuration(path):
                     # Containers have written this database, so no deploy may replace it: see `folder_store_plan`.
@@ -87,7 +90,7 @@ class ProjectCopy:
                 waiting += [f"{path}/"] if stat.S_ISDIR(status.st_mode) else []
 
     def _check(self) -> None:
-        """End the pass before the disk is full, since the project and the daemon write to it, too."""
+        """Abort the pass before the disk fills up, since the project and the daemon also write to it."""
         self._checkpoint()
         self._steps += 1
         if self._steps >= _STEPS_PER_CHECK or self.tree.copied_bytes >= self._checked_bytes + _BYTES_PER_CHECK:
@@ -96,7 +99,10 @@ class ProjectCopy:
 
 
 def require_room(needs: Sequence[tuple[ProjectCopy, int]]) -> None:
-    """Raise ENOSPC if so many more bytes in each copy would leave a disk full. The storage pool has its own check."""
+    """Raise ENOSPC if adding the given number of bytes to each copy would fill a disk.
+
+    Copies in the storage pool are skipped, because the pool has its own check.
+    """
     by_device = Counter[int]()
     for copy, size_bytes in needs:
         if is_pooled(copy.volume.engine_name):

@@ -1,4 +1,4 @@
-"""Reads how a container is connected to others from Docker's inspection data. Pure."""
+"""Extracts a container's networks, DNS names and links to other containers from `docker inspect` output."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Any
 _WORD = re.compile(r"[a-z0-9](?:[a-z0-9._-]*[a-z0-9])?")
 _OF_CONTAINER = "container:"
 WITHOUT_DNS = ("bridge", "host", "none", "podman")
-"""The engine's own networks, on which containers do not find each other by name."""
+"""The engine's built-in networks, on which containers cannot resolve each other by name."""
 
 
 def get_field(document: Mapping[str, Any], path: str) -> Any:
-    """Return the value at a path such as ``Config.Env``; None if it is missing."""
+    """Return the value at a dotted path such as ``Config.Env``, or None if it is missing."""
     value: Any = document
     for key in path.split("."):
         value = value.get(key) if isinstance(value, Mapping) else None
@@ -31,7 +31,7 @@ def map_networks(document: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
 
 
 def list_attachments(document: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the IDs or names of the containers whose namespaces it shares, or to which it has legacy links."""
+    """Return the IDs or names of the containers that this one shares namespaces with or has legacy links to."""
     modes = (get_field(document, f"HostConfig.{key}") or "" for key in ("NetworkMode", "PidMode", "IpcMode"))
     joined = (mode.removeprefix(_OF_CONTAINER) for mode in modes if mode.startswith(_OF_CONTAINER))
     linked = (link.partition(":")[0].removeprefix("/") for link in get_field(document, "HostConfig.Links") or ())
@@ -39,11 +39,11 @@ def list_attachments(document: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def list_words(texts: Iterable[str]) -> set[str]:
-    """Return the words that can be host names, addresses or ports, in lower case."""
+    """Return the lower-case tokens in `texts` that could be host names, addresses or ports."""
     return {word for text in texts for word in _WORD.findall(text.lower())}
 
 
 def list_configured_words(document: Mapping[str, Any]) -> set[str]:
-    """Return `list_words` of the container's variable values and arguments."""
+    """Return the possible host names, addresses and ports in the container's environment values and arguments."""
     values = (entry.partition("=")[2] for entry in get_field(document, "Config.Env") or ())
     return list_words([*values, *(get_field(document, "Config.Cmd") or ())])

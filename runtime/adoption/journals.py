@@ -1,7 +1,8 @@
-"""Finds the SQLite journals that a stopped container has beside a database that is mounted as a single file.
+"""Finds SQLite journals that would be lost when adopting a compose container.
 
-They are in the container's own layer, which is not copied. SQLite removes them at a clean shutdown; otherwise the
-database lacks their commits, or needs them to undo an incomplete one.
+If a database is mounted as a single file, its journals are in the container's writable layer, which is not copied.
+SQLite removes them on a clean shutdown. Otherwise the database file lacks their commits, or needs them to roll back an
+incomplete one.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _SUFFIXES = ("-wal", "-journal")
 
 
 async def find_unmounted_journal(engine: Engine, container: ProjectContainer) -> str:
-    """Return the path of a journal that is not empty; "" if there is none. Raises EngineError."""
+    """Return the path of a non-empty journal outside the container's mounts, or "". Raises EngineError."""
     for mount in container.mounts:
         if mount.kind != "bind" or mount.read_only or not await trio.Path(mount.source).is_file():
             continue
@@ -33,7 +34,7 @@ async def find_unmounted_journal(engine: Engine, container: ProjectContainer) ->
 
 
 def advise_database_move(container: str, path: str) -> str:
-    """Return how to move a database file with its journals into a mounted folder."""
+    """Return instructions for moving a database file and its journals into a mounted folder."""
     name, (folder, command) = posixpath.basename(path), plan_copy(container, path)
     return (
         f"Stop the container, run `{command}`, and copy {name}-wal and {name}-journal into"
@@ -43,7 +44,10 @@ def advise_database_move(container: str, path: str) -> str:
 
 
 def plan_copy(container: str, path: str) -> tuple[str, str]:
-    """Return a new folder, and the command that copies into it. `docker cp` alone would overwrite existing files."""
+    """Return the name of a new folder, and the shell command that creates it and copies `path` into it.
+
+    A new folder is used because `docker cp` would overwrite existing files.
+    """
     folder = f"{container}{path.replace('/', '-')}"
     copy = shlex.join(["docker", "cp", "-a", f"{container}:{path}", folder])
     return folder, f"mkdir {shlex.quote(folder)} && {copy}"

@@ -1,6 +1,7 @@
-"""Finds the bind mounts of a running container whose source was renamed or replaced since it started.
+"""Finds a running container's bind mounts whose source was renamed or replaced after it started.
 
-A mount keeps the files that it got, so a copy of the path would have other data than the container writes.
+A mount keeps referring to the original files, so copying the source path for an adoption would copy different data than
+the container is writing.
 """
 
 from __future__ import annotations
@@ -15,16 +16,16 @@ from runtime.engine.base import Inspection, Mount
 
 
 def list_moved_sources(mounts: Iterable[Mount], inspection: Inspection) -> list[str]:
-    """Return the sources of writable bind mounts that are not what the container has. Blocks on the file system."""
+    """Return the sources of writable bind mounts that no longer match what the container has mounted. Blocks."""
     root = _find_root(inspection)
     return [each.source for each in mounts if root and each.kind == "bind" and _has_moved(each, root)]
 
 
 def _find_root(inspection: Inspection) -> Path | None:
-    """Return the container's root directory; None if this daemon cannot see its processes."""
+    """Return the container's root directory under /proc, or None if this daemon cannot see its processes."""
     process = Path(f"/proc/{get_field(inspection.container, 'State.Pid') or 0}")
     try:
-        # In another process namespace, the same number belongs to an unrelated process.
+        # In another PID namespace, the same pid belongs to an unrelated process.
         mounts = (process / "mountinfo").read_text(errors="replace")
     except OSError:
         return None
@@ -35,7 +36,7 @@ def _has_moved(mount: Mount, root: Path) -> bool:
     path = root
     try:
         for part in Path(mount.target).parts[1:]:
-            # A link in the container would be resolved from this daemon's root.
+            # A symlink in the container would be resolved against this daemon's root.
             if (path := path / part).is_symlink():
                 return False
         mounted = path.stat()

@@ -1,4 +1,8 @@
-"""Performs the steps of this node's adoptions: copy, stop, copy the rest; or restore the project."""
+"""Runs this node's side of an adoption, in which a stack takes over a running Docker Compose project.
+
+The project's data is copied while it runs. The project is then stopped, and the remaining changes are copied. If the
+adoption fails, the project is started again.
+"""
 
 from __future__ import annotations
 
@@ -49,18 +53,21 @@ from runtime.volumes.tree_copy import QUIET_S
 log = structlog.get_logger()
 
 SHORT_PASS_S = 0.5
-"""After a pass that is this short, the project is stopped for the last one."""
+"""Once a copy pass is this short, the project is stopped for the final pass."""
 PROGRESS_S = 5.0
 _WATCH_S = 0.25
 _MAX_REASON = 1000
 
 
 class _Failed(Exception):
-    """The adoption cannot continue. The text is for users."""
+    """The adoption cannot continue. The message is meant for users."""
 
 
 class NodeAdoptions:
-    """`report_ports` returns when the cluster knows which ports are free now."""
+    """Runs or reverts each adoption on this node.
+
+    `report_ports` returns once the cluster knows which of this node's ports are now free.
+    """
 
     def __init__(
         self,
@@ -105,8 +112,9 @@ class NodeAdoptions:
             await self._watch_project(row, row.adoption)
             return
         if row.adoption.stage is AdoptionStage.STOPPING:
-            # What the passes have learned is lost, and the site must not wait until all files are compared again. An
-            # earlier daemon may still have the volumes bound, so only the cluster can allow a restart of the project.
+            # The state of the earlier passes is lost, and the site must not stay down while all files are compared
+            # again. The previous daemon may still get the volumes bound, so only the cluster can allow the project to
+            # restart.
             await insist(self._proposer, AbortAdoption(deploy, f"the daemon of node {self._node_id} was restarted"))
             return
         stopped: list[AdoptedContainer] = []
@@ -117,13 +125,14 @@ class NodeAdoptions:
         log.warning("adoption_failed", stack=row.stack, reason=reason)
         abort = AbortAdoption(deploy, reason[:_MAX_REASON])
         if stopped:
-            # The stack cannot start without our report, so the site need not wait for the log, whose disk may be full.
+            # The stack cannot start without our report, so the project can be restored without waiting for the log,
+            # whose disk may be full.
             await insist(self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))]))
         else:
             await insist(self._proposer, abort)
 
     async def _watch_project(self, row: StackDeploy, adoption: Adoption) -> None:
-        """Roll the deploy back if the project starts again before the switch, since the copies lack its new writes.
+        """Roll the deploy back if the project is restarted before the switch, since the copies would lack its writes.
 
         `run` cancels this when the adoption has ended.
         """
@@ -148,7 +157,10 @@ class NodeAdoptions:
             await trio.sleep(_WATCH_S)
 
     async def _try_to_copy(self, row: StackDeploy, adoption: Adoption, stopped: list[AdoptedContainer]) -> str:
-        """Return why the copies could not be made, or "". `stopped` gets the containers before they are changed."""
+        """Copy the project's data, and return the reason for a failure, or "" on success.
+
+        The project's containers are appended to `stopped` before they are changed.
+        """
         try:
             await self._pull_images(row)
             # After an error, this removes the incomplete copies.
@@ -173,7 +185,10 @@ class NodeAdoptions:
         return ""
 
     async def _pull_images(self, row: StackDeploy) -> None:
-        """A pull would prolong the outage, and one that fails would make it pointless."""
+        """Pull the stack's images before the project is stopped.
+
+        A later pull would prolong the downtime, and a failed one would make it pointless.
+        """
         for spec in filter(None, row.objects.apps.values()):
             for _, each in spec.containers:
                 policy: PullPolicy = "never" if each.pull_policy == "never" else "missing"
@@ -209,7 +224,7 @@ class NodeAdoptions:
             raise failure
 
     async def _record_stop(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
-        # A reboot during the copy may have ended containers, which a rollback should still bring back.
+        # A reboot during the copy may have stopped containers, which a rollback should still restart.
         planned = {each.engine_id for each in adoption.containers if each.is_running}
         containers = tuple(
             replace(each.as_adopted(), is_running=each.is_running or each.engine_id in planned)
@@ -236,7 +251,7 @@ class NodeAdoptions:
                 )
 
     async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
-        """Return the project's containers as they are now. Other ones than those of the plan may have other data."""
+        """Return the project's current containers. Fails if they differ from the plan, as their data may differ too."""
         found = await self._list_project(row, adoption)
         if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
             raise _Failed("the containers of the compose project changed after the plan was made")
@@ -264,7 +279,7 @@ class NodeAdoptions:
 
 
 async def _make_passes(copies: Sequence[ProjectCopy]) -> None:
-    """Update the copies until a further pass would not shorten the last one. Raises OSError."""
+    """Run copy passes until another one would not shorten the final pass. Raises OSError."""
     began_s, durations_s = trio.current_time(), list[float]()
     while is_worth_another_pass(durations_s, SHORT_PASS_S):
         if len(durations_s) == 2:
@@ -272,6 +287,6 @@ async def _make_passes(copies: Sequence[ProjectCopy]) -> None:
         before_s = trio.current_time()
         for copy in copies:
             await trio.to_thread.run_sync(copy.update)
-            # So that little is left to write during the outage.
+            # Flush now, so that little is left to write during the downtime.
             await trio.to_thread.run_sync(btrfs.sync, copy.target)
         durations_s.append(trio.current_time() - before_s)

@@ -1,4 +1,7 @@
-"""Raises an alert while an adopted compose project runs again. It never stops the project's containers."""
+"""Raises an alert if a compose project that a stack has taken over is started again.
+
+The project's containers are never stopped automatically.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +34,16 @@ log = structlog.get_logger()
 CHECK_INTERVAL_S = 10.0
 _KIND = AlertKind.PROJECT_RETURNED
 _TIME_ZONE = ("/etc/localtime", "/etc/timezone")
-"""Often mounted without `:ro`, but never written."""
+"""These files are often mounted without `:ro`, but are never written."""
 
 
 def list_shared_data(
     state: State, stack: str, containers: Sequence[ProjectContainer], places: Mapping[str, str] = {}
 ) -> list[str]:
-    """Return the stack's host paths and non-local volumes that the containers write to. `places` is as in a survey."""
+    """Return the stack's host paths and non-local volumes that the containers write to.
+
+    `places` maps paths to their real locations, as in `ProjectSurvey`.
+    """
     written = {mount.source for each in containers for mount in each.mounts if not mount.read_only}
     paths = (it for it in map_mounted(state, stack) if BindMount(host_path=it, mount_path="/").holds_data)
     shared = {
@@ -53,9 +59,10 @@ def list_shared_data(
 
 
 def advise_removal(stack: str, containers: Sequence[ProjectContainer], shared: Sequence[str]) -> str:
-    """Return whether a project shares data with its stack, and how to remove its running containers safely.
+    """Explain whether a project shares data with its stack, and how to remove its running containers safely.
 
-    The commands name the containers, because `docker compose down` can also remove those of a namesake.
+    The commands name individual containers, because `docker compose down` can also remove the containers of another
+    project with the same name.
     """
     names = " ".join(each.name for each in containers)
     prevent = "disable the systemd unit, cron job or script that runs `docker compose up`"
@@ -75,7 +82,10 @@ def advise_removal(stack: str, containers: Sequence[ProjectContainer], shared: S
 
 
 class ReturnWatch:
-    """Watches the projects that were adopted on this node. `caught_up` returns once the replica has caught up."""
+    """Polls the projects that were adopted on this node, and raises or resolves their alerts.
+
+    `caught_up` returns once the local state has caught up with the leader.
+    """
 
     def __init__(
         self,
@@ -101,7 +111,7 @@ class ReturnWatch:
     async def _check(self) -> None:
         state = self._fsm.state
         adopted = map_adopted_projects(state)
-        # Any node resolves the alert of a stack that is gone, or whose node is.
+        # Any node may resolve the alert of a stack that no longer exists or whose node is gone.
         problems: dict[str, Problem | None] = {
             alert.subject: None for alert in state.list_alerts(_KIND) if alert.subject not in adopted
         }

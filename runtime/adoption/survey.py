@@ -1,4 +1,4 @@
-"""Finds a compose project by the labels of its containers, and describes it for the plan of a deploy."""
+"""Finds a Docker Compose project by its container labels, and inventories it so that a stack can adopt it."""
 
 from __future__ import annotations
 
@@ -33,23 +33,26 @@ _NUMBER_LABEL = "com.docker.compose.container-number"
 _ONE_OFF_LABEL = "com.docker.compose.oneoff"
 _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 _CONTAINER_LABELS = ("com.docker.compose.config-hash", _NUMBER_LABEL, _ONE_OFF_LABEL)
-"""An image that compose has built passes the project's label on to any container, but none of these."""
+"""Labels that compose sets only on its own containers.
+
+An image that compose has built passes the project label on to any container, but none of these.
+"""
 _HOLDER_TIMEOUT_S = 2.0
 _SCAN_TIMEOUT_S = 30.0
 
 
 class ProjectContainer(Struct, frozen=True, kw_only=True):
-    """A container of a project, or a neighbour of one.
+    """A container of a compose project, or another container on the same node.
 
     Attributes:
-        number: counts the containers of its service.
-        is_one_off: whether `docker compose run` has created it.
-        project, directory: its compose project, and where that was started; "" if it has none.
-        stack: its stack or app, if it belongs to a cluster.
+        number: the container's number within its service.
+        is_one_off: whether `docker compose run` created it.
+        project, directory: its compose project and that project's working directory; "" if it has none.
+        stack: its stack or app, if it belongs to a Hivemind cluster.
         networks: its DNS names, by user-defined network.
-        joins: the IDs or names of the containers whose namespaces or links it uses.
-        mentions: in a survey, the DNS names of containers that occur in its variables and arguments.
-        ports: the host ports that it publishes now.
+        joins: the IDs or names of the containers that it shares namespaces with or links to.
+        mentions: in a `ProjectSurvey`, the DNS names of containers that appear in its variables and arguments.
+        ports: the host ports that it currently publishes.
     """
 
     engine_id: str
@@ -76,17 +79,19 @@ class ProjectContainer(Struct, frozen=True, kw_only=True):
 
 
 class ProjectSurvey(Struct, frozen=True, kw_only=True):
-    """What the plan of an adoption needs to know.
+    """The inventory of a compose project and its node, from which an adoption is planned.
 
     Attributes:
-        volumes: the directories of the engine's volumes, by name; "" for one whose files are not on this machine.
-        writers: by volume name or host path, a running container outside of the project that writes to it.
-        images: the registry's digests of the containers' images. Only version 0.7 reads this and `writers`.
-        neighbours: all other containers of the node, running or not.
-        inspections: of `containers`, by ID. A node of version 0.7 sends none.
-        places: the paths without symbolic links, by mounted path, volume name and project directory.
-        layer_data: by ID, the data outside the mounts of `containers`. A container whose scan failed is missing.
-        moved_sources: by ID, the paths that running `containers` write to, but that no longer lead to those files.
+        volumes: the directories of the engine's volumes, by name; "" for a volume whose files are not on this machine.
+        writers: for each volume name or host path, a running container outside the project that writes to it.
+        images: the registry digests of the containers' images. Only version 0.7 reads this and `writers`.
+        neighbours: all other containers on the node, running or not.
+        inspections: the inspect data of `containers`, by ID. A node of version 0.7 sends none.
+        places: the real path, with symbolic links resolved, of each mounted path, volume name and project directory.
+        layer_data: by ID, the data that `containers` have outside their mounts. A container whose scan failed is
+            omitted.
+        moved_sources: by ID, the host paths that running `containers` write to, but that were since renamed or
+            replaced.
     """
 
     containers: list[ProjectContainer]
@@ -100,14 +105,14 @@ class ProjectSurvey(Struct, frozen=True, kw_only=True):
     moved_sources: dict[str, list[str]] = {}
 
     def locate(self, source: str) -> str:
-        """Return where the files of a mounted path or volume are."""
+        """Return the real location of a mounted path or volume."""
         return self.places.get(source, source)
 
 
 FIND_PROJECT = Service("compose.find_project", str, list[ProjectContainer])
-"""Takes the name of a project, or the absolute path of its directory."""
+"""Returns the containers of a project, given its name or the absolute path of its directory."""
 FIND_VOLUMES = Service("compose.find_volumes", str, list[str])
-"""Returns the Docker volumes of a project, which outlast its containers."""
+"""Returns the Docker volumes of a project, which outlive its containers."""
 SURVEY_PROJECT = Service("compose.survey_project", str, ProjectSurvey, timeout_s=60.0)
 
 
@@ -160,7 +165,7 @@ async def _inspect(engine: Engine, states: Iterable[ContainerState]) -> list[tup
 
 
 async def list_containers(engine: Engine, project: str) -> list[ProjectContainer]:
-    """Return the containers of a project by name, without one-off ones that have ended. Raises EngineError."""
+    """Return a project's containers sorted by name, except finished one-off ones. Raises EngineError."""
     found = await _inspect(engine, filter(_get_project, await engine.list({PROJECT_LABEL: project})))
     return [container for container, _ in found if _is_member(container, project)]
 
@@ -168,7 +173,10 @@ async def list_containers(engine: Engine, project: str) -> list[ProjectContainer
 async def resolve_sources(
     engine: Engine, containers: Sequence[ProjectContainer], paths: Iterable[str] = ()
 ) -> dict[str, str]:
-    """Return `ProjectSurvey.places` for the containers and for further paths. Raises EngineError."""
+    """Return the real paths of the containers' mounts and of `paths`, as in `ProjectSurvey.places`.
+
+    Raises EngineError.
+    """
     given = {each.name: each.path for each in await engine.list_volumes({}) if each.path}
     given |= {mount.source: mount.source for each in containers for mount in each.mounts if mount.kind == "bind"}
     return await _resolve(given | {path: path for path in (*paths, *(each.directory for each in containers)) if path})
@@ -182,7 +190,7 @@ async def _resolve(paths: dict[str, str]) -> dict[str, str]:
 
 
 async def describe_port_holder(engine: Engine, port: PublishedPort) -> str:
-    """Describe the compose container that publishes a port; "" if none is found."""
+    """Describe the compose container that publishes a port, or return "" if none is found."""
     try:
         with trio.move_on_after(_HOLDER_TIMEOUT_S):
             for state in filter(is_running, await engine.list({_ONE_OFF_LABEL: "False"})):
@@ -194,7 +202,10 @@ async def describe_port_holder(engine: Engine, port: PublishedPort) -> str:
 
 
 class ProjectSurveyor:
-    """`is_local`: whether the engine is on this machine."""
+    """Serves the RPCs that find and inventory compose projects on this node.
+
+    `is_local` is whether the container engine runs on this machine.
+    """
 
     def __init__(self, engine: Engine, *, is_local: bool) -> None:
         self._engine = engine
@@ -222,7 +233,7 @@ class ProjectSurveyor:
         if not self._is_local:
             raise EngineRefusal("its container engine is on another machine, whose files it cannot copy")
         with _translate_errors():
-            # Without the cluster's temporary helpers.
+            # Exclude the cluster's temporary helper containers.
             states = [
                 it for it in await self._engine.list({}) if labels.APP in it.labels or labels.CLUSTER not in it.labels
             ]

@@ -1,13 +1,13 @@
-"""Backups of whole stacks.
+"""Backups of whole stacks, called recovery points.
 
-images.py     copies the cluster's own images to and from a repository, and prunes all images there
-engine_images.py    stores the images of this node's engine, and loads them
-image_archives.py   converts between an engine's image archives and a repository's blobs
-repository/   the encrypted repository of recovery points
-clusters/     the clusters of a repository, and their saved states
+images.py    copies the cluster's own images to and from a backup repository, and prunes all images there
+engine_images.py  backs up images from this node's container engine, and loads them back
+image_archives.py  converts between an engine's image archives and a repository's blobs
+repository/  the encrypted repository of recovery points
+clusters/    the clusters that have written to a repository, and their saved states
 opening.py   opens repositories with the cluster's keys
-checks.py    checks a stack's recovery points for the recorded status
+checks.py    checks the integrity of a stack's recovery points, for the recorded status
 capture/     captures this node's volumes for a recovery point
-host_paths/  opens and restores the host paths that stacks include
+host_paths/  opens and restores the host paths that stacks include in their backups
 restore/     restores volumes to this node
 """

@@ -1,4 +1,7 @@
-"""Checks a stack's recovery points without downloading file data, and reports the result for the cluster state."""
+"""Checks the integrity of a stack's backups without downloading file data, and summarizes the result.
+
+The summary is stored in the cluster's state.
+"""
 
 from __future__ import annotations
 
@@ -19,22 +22,31 @@ from runtime.peers.nodes import Service
 
 REQUEST_WAIT_S = 5.0
 _MAX_EXPLAINED, _MAX_ORPHANS, _MAX_REASON_CHARACTERS = 50, 1000, 2000
-"""These bound the size of the log entry: one lost pack can damage every point of a stack."""
+"""These limit the size of the log entry, since one lost pack file can damage every recovery point of a stack."""
 
 
 class CheckProgress(Struct, frozen=True):
-    """`index` is the log index with the results so far. `problem` says why some are missing; "" if none is."""
+    """The progress of a requested check.
+
+    `index` is the Raft log index that contains the results so far. `problem` explains why some are missing, or is "" if
+    none are.
+    """
 
     index: int
     problem: str = ""
 
 
 CHECK_BACKUPS = Service("backups.check", list[str], CheckProgress)
-"""Has the leader check these stacks and record the results. It responds within REQUEST_WAIT_S, and then continues."""
+"""Asks the leader to check these stacks and record the results. It responds within REQUEST_WAIT_S, and continues in the
+background.
+"""
 
 
 async def list_manifests(repository: Repository) -> dict[str, dict[str, str]]:
-    """Return the incarnation of each recovery point, by stack and ID, in a few requests. Raises StoreError."""
+    """Return the id of the cluster that wrote each recovery point, by stack and point ID.
+
+    This takes only a few requests. Raises StoreError.
+    """
     await repository.check()
     found: dict[str, dict[str, str]] = {}
     for incarnation in await repository.list_incarnations():
@@ -58,9 +70,10 @@ def summarize(findings: Findings) -> CheckReport:
 async def add_expected(
     repository: Repository, stack: str, report: CheckReport, point: str, incarnation: str | None
 ) -> CheckReport:
-    """Add the last good backup to the report of a survey that did not find it. Raises StoreError.
+    """Add the last good backup to a check report that does not include it. Raises StoreError.
 
-    A restored cluster's first one belongs to an earlier `incarnation`, which is None if its manifest is not listed.
+    In a restored cluster, that backup may belong to an earlier cluster id, `incarnation`. That is None if the backup's
+    manifest is not listed.
     """
     damaged = dict(report.damaged)
     if incarnation is None:

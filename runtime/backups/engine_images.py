@@ -1,6 +1,7 @@
-"""Stores the images of this node's engine in the backup repository, and loads them from it.
+"""Backs up images from this node's container engine to the backup repository, and loads them back.
 
-The engine is the source, because a registry may have dropped an image that still runs, and some images are in none.
+Images are taken from the engine because a registry may have deleted an image that is still running, and some images are
+in no registry.
 """
 
 from __future__ import annotations
@@ -47,22 +48,27 @@ from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 
 _STALL_S = 900.0
-"""The longest pause of an archive. An engine packs a large image before it sends the first byte."""
+"""The maximum pause while reading an image archive. An engine packs a large image before it sends the first byte."""
 _PULL_S = 600.0
 _DOWNLOAD_S = 3600.0
 _MISS_S = 60.0
-"""How long a repository is not searched again for an image. Tasks try again after fractions of a second at first."""
+"""How long a failed search for an image in the repository is cached. At first, tasks retry within fractions of a
+second.
+"""
 
 
 class StoreRequest(Struct, frozen=True):
-    """Store an image. `known` are intact images of that name from earlier backups of the stack."""
+    """A request to back up an image. `known` lists intact images of that name from the stack's earlier backups."""
 
     image: ImageRequest
     known: tuple[SavedImage, ...] = ()
 
 
 class StoreResult(Struct, frozen=True):
-    """`image` is None if the node lacks it. `has_images` is False for an engine that runs plain processes."""
+    """The result of backing up an image.
+
+    `image` is None if the node does not have it. `has_images` is False for an engine that runs plain processes.
+    """
 
     image: SavedImage | None = None
     has_images: bool = True
@@ -72,7 +78,11 @@ STORE_IMAGE = Service("backup.store_image", StoreRequest, StoreResult, timeout_s
 
 
 class EngineImageDeps(Struct, frozen=True, kw_only=True):
-    """`load` is `EngineImages.load`, or None if the engine has no images. `scratch` is a directory on disk."""
+    """The dependencies of `ImageSaver` and `ImageLoader`.
+
+    `load` is `EngineImages.load`, or None if the engine has no images. `scratch` is a directory on disk for temporary
+    files.
+    """
 
     get_state: Callable[[], State]
     facts: NodeFacts
@@ -92,7 +102,7 @@ class ImageSaver:
         nodes.serve(STORE_IMAGE, self.store)
 
     async def store(self, request: StoreRequest) -> StoreResult:
-        """Raises EngineTrouble."""
+        """Back up an image, unless the repository already has it. Raises EngineTrouble."""
         deps, wanted = self._deps, request.image
         if deps.load is None:
             return StoreResult(has_images=False)
@@ -113,9 +123,9 @@ class ImageSaver:
 
     async def _upload(self, request: ImageRequest, found: ImageRef) -> SavedImage:
         deps = self._deps
-        # The containerd store names no architecture for an image that it cannot export.
+        # The containerd store reports no architecture for an image that it cannot export.
         found = replace(found, architecture=found.architecture or architecture(deps.facts.architecture))
-        # Stacks share layers, and each upload takes memory.
+        # Upload one image at a time, because stacks share layers and each upload uses memory.
         async with self._one_at_a_time:
             folder = await BlobFolder.open(deps.repositories.open())
             try:
@@ -139,7 +149,10 @@ class ImageSaver:
     async def _copy_from_registry(
         self, folder: BlobFolder, request: ImageRequest, found: ImageRef
     ) -> list[tuple[str, int]]:
-        """Return as `store_archive`. Also raises RegistryError."""
+        """Copy an image from its registry to the repository, and return the same result as `store_archive`.
+
+        This can also raise RegistryError.
+        """
         deps, (host, _, path) = self._deps, repository(request.image).partition("/")
         if not (digest := digest_in(request.image) or found.digest):
             raise RegistryError("is unknown")
@@ -167,9 +180,9 @@ class ImageSaver:
 
 
 class ImageLoader:
-    """Implements `runtime.tasks.image_pulls.ImageBackups`.
+    """Loads images from backups when they cannot be pulled. Implements `runtime.tasks.image_pulls.ImageBackups`.
 
-    A namespace gets only the images of its own recovery points, and of the point that is restored into it.
+    A namespace can get only the images of its own recovery points, and of the point that is being restored into it.
     """
 
     def __init__(self, deps: EngineImageDeps) -> None:
@@ -237,7 +250,7 @@ class ImageLoader:
                         on_progress(progress := replace(progress, current_bytes=sent_bytes))
                         yield piece
             except StoreError as error:
-                # The engine then refuses the truncated archive, without knowing the cause.
+                # The engine then rejects the truncated archive, without knowing the cause.
                 failures.append(error)
 
         try:
@@ -251,7 +264,7 @@ class ImageLoader:
 
 
 async def _watch(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Raises trio.TooSlowError if the pieces stall."""
+    """Pass the chunks through, raising trio.TooSlowError if the stream stalls."""
     while True:
         with trio.fail_after(_STALL_S):
             piece = await anext(pieces, None)

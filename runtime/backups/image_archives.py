@@ -1,7 +1,7 @@
-"""Converts between the archives of `docker save` and `docker load`, and the blobs of a repository.
+"""Converts between `docker save` / `docker load` archives and the blobs in a backup repository.
 
-Docker's image stores and versions name and compress the layers in an archive differently. So a layer is stored
-uncompressed, under the digest that the image's configuration has for it.
+Docker's image stores and versions differ in how they name and compress the layers in an archive. Each layer is
+therefore stored uncompressed, under the digest that the image's configuration gives for it.
 
 Source: the Docker image specification, "Combined Image JSON + Filesystem Changeset Format".
 """
@@ -49,11 +49,17 @@ class _Config(Struct, frozen=True):
 
 
 class LayersMissing(ArchiveError):
-    """The containerd image store does not download, and so cannot export, a layer that it has unpacked before."""
+    """The engine's export lacks some of the image's layers.
+
+    The containerd image store does not download a layer that it has unpacked before, and so cannot export it.
+    """
 
 
 def encode_manifest(images: Iterable[tuple[str, Sequence[str]]]) -> bytes:
-    """`images` has the tag of each, or "", with the digests of its configuration and its layers."""
+    """Encode the manifest of a `docker load` archive.
+
+    Each item of `images` is a tag, or "", with the digests of the image's configuration and layers.
+    """
     named = ((tag, [*map(name_blob, digests)]) for tag, digests in images)
     return msgspec.json.encode([_Entry(config, [tag] if tag else None, layers) for tag, (config, *layers) in named])
 
@@ -67,10 +73,10 @@ def list_layers(config: bytes) -> list[str]:
 
 
 async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> list[tuple[str, int]]:
-    """Store the archive of one image, and return the digest and size of its configuration and of each layer.
+    """Store one image's archive, and return the (digest, size) of its configuration and of each layer.
 
-    Its files come in any order, so layers are stored before it is known whose they are.
-    Raises ArchiveError, StoreError and the errors of `archive`.
+    The archive's files come in any order, so layers are stored before it is known which image they belong to. Raises
+    ArchiveError, StoreError and any error from `archive`.
     """
     documents, sizes = dict[str, bytes](), dict[str, int]()
     members = _read_members(cast(IO[bytes], ThreadReader(archive, gathers=True)))
@@ -90,7 +96,10 @@ async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> li
 
 
 async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
-    """Store a layer that may be compressed, and return its uncompressed digest and size. Raises as `store_archive`."""
+    """Store a possibly compressed layer, and return its uncompressed digest and size.
+
+    Raises the same errors as `store_archive`.
+    """
     with translate_archive_errors():
         async with aclosing(in_turn(_decompress(layer))) as pieces:
             return await folder.write(pieces)
@@ -105,7 +114,7 @@ def _find_config(documents: dict[str, bytes]) -> bytes | None:
 
 
 def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
-    """Yield each file: a document as bytes, and a layer as a stream."""
+    """Yield each file in the archive by name: metadata documents as bytes, and layers as streams."""
     with tarfile.open(fileobj=source, mode="r|", bufsize=PIECE_BYTES, tarinfo=BoundedMember) as tar:
         for member in tar:
             if not member.isfile() or (file := tar.extractfile(member)) is None:
@@ -114,7 +123,7 @@ def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
                 yield member.name, file
             else:
                 data = file.read()
-                # The headers of a tar have zeros, which text does not.
+                # Tar headers contain zero bytes, and text does not.
                 is_layer = data.startswith((_GZIP, _ZSTD)) or b"\0" in data or member.name.endswith("/layer.tar")
                 yield member.name, io.BytesIO(data) if is_layer else data
     while source.read(PIECE_BYTES):
@@ -133,7 +142,10 @@ def _decompress(layer: IO[bytes]) -> Iterator[bytes]:
 
 
 async def build_archive(blobs: ImageBlobs, image: SavedImage) -> AsyncGenerator[bytes, None]:
-    """Yield an archive of the image without a tag. Its manifest is last, so no engine loads a part of it."""
+    """Yield a `docker load` archive of the image, without a tag.
+
+    The manifest comes last, so that no engine loads a truncated archive.
+    """
     for digest, size in dict(zip(image.blobs, image.sizes, strict=True)).items():
         yield _encode_header(name_blob(digest), size)
         async with aclosing(blobs.read(digest)) as pieces:

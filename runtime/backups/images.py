@@ -1,4 +1,7 @@
-"""Copies the cluster's own images to and from a backup repository. Each blob is stored once, under its digest."""
+"""Copies images from the cluster's own registry to and from a backup repository.
+
+Each blob is stored once, under its digest.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +28,13 @@ log = structlog.get_logger()
 
 
 async def store_images(repository: Repository, content: Content, versions: Iterable[ImageVersion]) -> None:
-    """Upload the blobs that are missing or damaged. An unreadable image does not stop the others. Raises StoreError."""
+    """Upload the blobs that are missing or damaged. Raises StoreError.
+
+    An unreadable image does not prevent the others from being uploaded.
+    """
     versions, problems = list(versions), []
-    # A backup and the upload after a deploy may want the same blob at the same time. The lock also waits for a prune.
+    # A backup and the upload after a deploy may need the same blob at the same time. The lock also excludes a
+    # concurrent prune.
     async with content.backup_lock:
         if not versions:
             return
@@ -45,7 +52,10 @@ async def store_images(repository: Repository, content: Content, versions: Itera
 
 
 async def load_images(repository: Repository, content: Content, versions: Iterable[ImageVersion]) -> None:
-    """Download the blobs that this node lacks, from any incarnation, and verify their digests. Raises StoreError."""
+    """Download the blobs that this node lacks, and verify their digests. Raises StoreError.
+
+    Blobs that earlier clusters wrote to the repository are used too.
+    """
     try:
         digests, blobs = sorted({digest for version in versions for digest in version.blobs}), ImageBlobs(repository)
         for digest in [each for each in digests if await trio.to_thread.run_sync(content.blobs.keep, each) is None]:
@@ -64,7 +74,7 @@ async def reload_images(
     keys: Iterable[str],
     load: Callable[[Sequence[ImageVersion]], Awaitable[None]],
 ) -> bool:
-    """Make this node the holder of those images among `keys` that have none. Returns whether all could be loaded."""
+    """Restore to this node those images in `keys` that no node holds, and return whether all were loaded."""
     state, is_complete = fsm.state, True
     lost = [(key, each) for key in keys for each in state.cluster_images[key].versions if is_orphaned(state, each)]
     # The current versions come first, because apps wait for them.
@@ -72,7 +82,7 @@ async def reload_images(
         try:
             await load([version])
         except StoreError as error:
-            # `image held` keeps showing it as lost.
+            # `image held` keeps showing the image as lost.
             log.warning("image_not_restored", image=key, digest=version.digest, reason=str(error))
             is_complete = False
         else:
@@ -81,6 +91,6 @@ async def reload_images(
 
 
 async def prune_images(repository: Repository, content: Content, is_needed: Callable[[str], bool]) -> None:
-    """Delete this incarnation's unneeded blobs, and the remains of interrupted uploads. Raises StoreError."""
+    """Delete this cluster's unneeded blobs, and the leftovers of interrupted uploads. Raises StoreError."""
     async with content.backup_lock:
         await (await BlobFolder.open(repository)).prune(is_needed)

@@ -1,4 +1,4 @@
-"""Opens repositories with the cluster's keys."""
+"""Opens backup repositories with the cluster's keys."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from runtime.volumes.backups.store import StoreError
 
 
 class Repositories:
-    """Keeps the policy's repository open, with its connections and its cache. `urls` checks guarded endpoints."""
+    """Opens backup repositories, and reuses the connections and cache of the backup policy's repository.
+
+    `urls` validates the addresses of endpoints that are restricted.
+    """
 
     def __init__(
         self,
@@ -31,7 +34,10 @@ class Repositories:
         self._own: tuple[RepositoryAccess, Repository] | None = None
 
     def open(self, access: RepositoryAccess | None = None) -> Repository:
-        """Return a repository, by default the policy's. In a rehearsal it is read-only. Raises StoreError."""
+        """Return a repository, by default the backup policy's. Raises StoreError.
+
+        During a recovery dry run (rehearsal), the repository is read-only.
+        """
         policy = self._get_state().backup_policy
         if access is not None and (policy is None or access != policy.access):
             return self._open(access)

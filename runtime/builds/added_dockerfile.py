@@ -1,7 +1,7 @@
-"""A Dockerfile that travels in the archive of a context without being part of it.
+"""Adds a Dockerfile to a build context's archive without making it part of the context.
 
-That is an ignored or inline Dockerfile, or one from another directory. `COPY . .` must not see it. It is marked by a
-PAX record, which older nodes and engines pass over.
+This is needed for a Dockerfile that is ignored, inline, or in another directory, because `COPY . .` must not see it.
+The entry is marked with a PAX record, which older nodes and engines ignore.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a Dockerfile makes the engine fetch: images, a frontend and URLs. Pure.
+"""Parses a Dockerfile to find what it makes the engine fetch: base images, a frontend and URLs.
 
 Source: the Dockerfile reference, "Parser directives", "FROM", "COPY --from", "RUN --mount", "ADD" and "Understand how
 ARG and FROM interact".
@@ -41,9 +41,10 @@ NO_URLS = "the node itself would fetch this; use COPY for files of the context, 
 
 
 def base_images(dockerfile: str, args: Mapping[str, str | None]) -> list[str]:
-    """Return the frontend and the images in the order of the file, each once. `args` are those of the build.
+    """Return the frontend and the images that a Dockerfile uses, in order and without duplicates.
 
-    Names that only the builder can complete, or that a variable without a value leaves incomplete, are left out.
+    `args` are the build arguments. Names that only the builder can expand, or that an unset variable leaves incomplete,
+    are omitted.
     """
     stages: set[str] = set()
     images: dict[str, None] = {args.get("BUILDKIT_SYNTAX") or _find_frontend(dockerfile): None}
@@ -55,9 +56,9 @@ def base_images(dockerfile: str, args: Mapping[str, str | None]) -> list[str]:
 
 
 def find_base_platforms(dockerfile: str, args: Mapping[str, str | None]) -> dict[str, str]:
-    """Return the platforms of the frontend and of the images with `FROM --platform`; "" is the builder's own.
+    """Return the platforms of the frontend and of the images with `FROM --platform`. "" means the builder's own.
 
-    An image that is also used for the build's platform is left out.
+    An image that is also used for the build's target platform is omitted.
     """
     stages = _parse_stages(dockerfile, args)
     platforms = {args.get("BUILDKIT_SYNTAX") or _find_frontend(dockerfile): ""}
@@ -71,7 +72,7 @@ def find_base_platforms(dockerfile: str, args: Mapping[str, str | None]) -> dict
 
 
 def _find_frontend(dockerfile: str) -> str:
-    """Return the image of the directive `syntax`, or "". Directives end at the first line that is none."""
+    """Return the image in the `syntax` directive, or "". Directives end at the first line that is not one."""
     text, position = dockerfile.removeprefix("\ufeff"), 0
     while directive := _DIRECTIVE.match(text, position):
         if directive[1].lower() == "syntax":
@@ -81,7 +82,7 @@ def _find_frontend(dockerfile: str) -> str:
 
 
 def list_needed_images(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> list[str]:
-    """Return those of `base_images` that the stage `target` is built from; by default the last stage."""
+    """Return the `base_images` that the stage `target` needs. The default target is the last stage."""
     stages = _parse_stages(dockerfile, args)
     images = _trace(stages, target)[1]
     return [image for image in base_images(dockerfile, args) if image in images]
@@ -105,7 +106,7 @@ def list_open_arguments(dockerfile: str, args: Mapping[str, str | None], target:
 
 
 def _trace(stages: Sequence[_Stage], target: str) -> tuple[set[int], set[str]]:
-    """Return the numbers of the stages, and the images, that the stage `target` needs."""
+    """Return the numbers of the stages, and the images, that the stage `target` depends on."""
     numbers = {stage.name: number for number, stage in enumerate(stages)}
     needed, images = {numbers.get(target.lower() or " ", len(stages) - 1)}, set[str]()
     # Stages refer only to earlier ones.
@@ -120,7 +121,7 @@ def _trace(stages: Sequence[_Stage], target: str) -> tuple[set[int], set[str]]:
 
 
 def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapping[str, str]) -> str:
-    """Return the Dockerfile with the values of `images` wherever it builds on, or copies from, their keys."""
+    """Return the Dockerfile with the image names in FROM and ``--from`` replaced according to `images`."""
     known, by_name = _parse_globals(dockerfile, args), {tagged(name): image for name, image in images.items()}
 
     def replace(match: re.Match[str]) -> str:
@@ -130,14 +131,14 @@ def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapp
 
 
 def add_to_stages(dockerfile: str, stages: Sequence[str], instruction: str) -> str:
-    """Return the Dockerfile with `instruction` at the beginning of the stages with these names."""
+    """Return the Dockerfile with `instruction` inserted at the start of each of the named stages."""
     names = "|".join(map(re.escape, stages))
     line = re.compile(rf"^[ \t]*FROM{_GAP}(?:--\S+{_GAP})*\S+{_GAP}AS{_GAP}(?:{names})[ \t\r]*$", _FROM_LINE.flags)
     return line.sub(lambda match: f"{match[0]}\n{instruction}", dockerfile)
 
 
 class _Stage(Struct, frozen=True):
-    """A stage of a Dockerfile, with the stages or images that it names: one in FROM, and those that it copies from."""
+    """A Dockerfile stage. `base` holds the stage or image in its FROM, and `sources` the ones it copies from."""
 
     name: str
     base: list[str]
@@ -170,10 +171,10 @@ def _parse_stages(dockerfile: str, args: Mapping[str, str | None]) -> list[_Stag
 
 
 def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
-    """Why a user with rights in only some namespaces may not build the Dockerfile; "" if they may.
+    """Return why a user who is limited to some namespaces may not build the Dockerfile, or "" if they may.
 
-    Another frontend can use every image of the node. The engine fetches the URLs of ADD in the node's own network, and
-    follows their redirects.
+    A custom frontend could use every image on the node. URLs in ADD are refused because the engine fetches them from
+    the node's own network, and follows their redirects.
     """
     if not dockerfile.strip():
         return "expected the Dockerfile as a regular file of at most 1 MiB, which the context has once"
@@ -182,7 +183,7 @@ def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
     for frontend in filter(None, (*_SYNTAX.findall(dockerfile.removeprefix("\ufeff")), args.get("BUILDKIT_SYNTAX"))):
         if not is_usual_frontend(frontend):
             return f"syntax: expected docker/dockerfile, got {frontend[:200]!r}"
-    # Builders without here-documents read their lines as instructions.
+    # Builders that do not support here-documents read their lines as instructions.
     for instruction, rest in list_instructions(dockerfile, has_heredocs=False):
         for source in _list_sources(rest) if instruction == "ADD" else ():
             if _REMOTE.search(source) or _MAY_BE_REMOTE.match(source):
@@ -191,9 +192,9 @@ def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
 
 
 def list_context_sources(dockerfile: str, context: str = "") -> list[str]:
-    """Return the paths and patterns that COPY, ADD and bind mounts take from the context, with their variables.
+    """Return the paths and patterns that COPY, ADD and bind mounts read from the context, with variables unexpanded.
 
-    `context` is the name of an additional context; a stage that is built on it takes everything.
+    `context` is the name of an additional context. A stage that is built on that context reads everything.
     """
 
     def is_meant(name: str) -> bool:
@@ -223,13 +224,13 @@ def is_usual_frontend(image: str) -> bool:
 
 
 def find_loaded_image(step: str) -> str:
-    """The image that a step of BuildKit with this name loads; "" for other steps."""
+    """Return the image that the BuildKit step with this name loads, or "" for other steps."""
     match = _LOADS.match(step)
     return "" if match is None else match[1]
 
 
 def fetches_url(step: str) -> bool:
-    """Whether a step of BuildKit with this name is an ADD from a URL."""
+    """Return whether the BuildKit step with this name is an ADD from a URL."""
     match = _ADDS.match(step)
     return match is not None and any(map(_REMOTE.search, _list_sources(match[1])))
 
@@ -239,14 +240,14 @@ def _list_sources(rest: str) -> list[str]:
 
 
 def _split_flags(rest: str) -> tuple[list[str], list[str]]:
-    """The flags of an instruction, and its other words."""
+    """Split an instruction's arguments into its leading flags and the remaining words."""
     words = rest.split()
     count = next((i for i, word in enumerate(words) if not word.startswith("--")), len(words))
     return words[:count], words[count:]
 
 
 def list_instructions(dockerfile: str, *, has_heredocs: bool = True) -> Iterator[tuple[str, str]]:
-    """Instructions in capitals, and the rest of their lines. ONBUILD stands for the instruction after it."""
+    """Yield each instruction in upper case, with its arguments. A leading ONBUILD is stripped."""
     dockerfile = dockerfile.removeprefix("\ufeff")
     escape, whole = "`" if _ESCAPE.match(dockerfile) else "\\", ""
     lines = iter((*dockerfile.split("\n"), "\0"))
@@ -268,7 +269,7 @@ def list_instructions(dockerfile: str, *, has_heredocs: bool = True) -> Iterator
 
 
 def _skip_heredocs(rest: str, lines: Iterator[str]) -> None:
-    """Take from `lines` the here-documents that an instruction with the arguments `rest` begins."""
+    """Consume from `lines` the here-documents that an instruction with the arguments `rest` starts."""
     for heredoc in filter(None, map(_HEREDOC.fullmatch, _SHELL_WORD.findall(rest))):
         end, indent = heredoc["end"].translate(_QUOTES), "\t" if heredoc["dash"] else ""
         for line in lines:
@@ -277,7 +278,7 @@ def _skip_heredocs(rest: str, lines: Iterator[str]) -> None:
 
 
 def expand_variables(text: str, known: Mapping[str, str]) -> str:
-    """Return `text` with the values of its variables. Those that the builder sets stay, unless they are `known`."""
+    """Expand the variables in `text`. Variables that the builder sets are left as they are, unless `known`."""
 
     def value(match: re.Match[str]) -> str:
         name = match["braced"] or match["plain"]

@@ -1,4 +1,7 @@
-"""Pulls the base images that the engine's builder cannot get itself: it has no logins, nor the cluster's images."""
+"""Pulls the base images that the engine's builder cannot fetch itself.
+
+The builder has no registry credentials, and no access to the images in the cluster's own registry.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,14 @@ from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 
 class PulledBases(Struct, frozen=True, kw_only=True):
-    """What the builder needs to use the bases that were pulled for it.
+    """The builder settings for using the base images that were pulled for it.
 
     Attributes:
-        builder_pulls: whether it must still ask the registries for newer images.
-        local_only: whether it must be kept from registries, which it would prefer to the cluster's images.
+        builder_pulls: whether the builder must still check the registries for newer images.
+        local_only: whether the builder must be blocked from registries, which it would prefer over the cluster's
+            images.
         held: the ids of the cluster's images, by the names that they must have during the build.
-        foreign: likewise, images for another architecture than the node's.
+        foreign: the same for images of a different architecture than the node's.
     """
 
     builder_pulls: bool = False
@@ -33,7 +37,7 @@ class PulledBases(Struct, frozen=True, kw_only=True):
 
 
 class BasePulls:
-    """The pulls before one build."""
+    """Pulls the base images for one build."""
 
     def __init__(
         self,
@@ -52,21 +56,24 @@ class BasePulls:
         self._show = show
 
     async def pull(self) -> PulledBases:
-        """Pull the bases. Raises BuildFailed for an image of the cluster; the builder reports others that it misses."""
+        """Pull the base images. Raises BuildFailed if one of the cluster's own images cannot be pulled.
+
+        Other missing images are left for the builder to report.
+        """
         request = self._request
         special = [image for image in request.bases if self._is_held(image) or await self._has_login(image)]
-        # The images of named contexts are in no registry either.
+        # The images of named contexts are not in any registry either.
         if not special and not request.options.contexts:
             return PulledBases(builder_pulls=request.options.pull)
         # With the containerd store, BuildKit asks the registry first (`Resolve` in its util/resolver/pool.go).
         bases = PulledBases(local_only=self._info.has_containerd_store and any(map(self._is_held, special)))
-        # With `pull`, the builder would ask for all images, and fail at the special ones.
+        # With `pull`, the builder would request all images from registries, and fail on the special ones.
         for image in request.bases if request.options.pull or bases.local_only else special:
             try:
                 found, is_beside = await self._pull_base(image)
             except EngineError as error:
                 if self._is_held(image):
-                    # The builder would take a registry's image of that name instead.
+                    # The builder would use a registry's image of the same name instead.
                     raise BuildFailed(f"{image}, which the cluster holds, was not pulled: {error}") from error
                 await self._show(f"{image} was not pulled: {error}")
                 continue
@@ -78,9 +85,10 @@ class BasePulls:
         return bases
 
     async def _pull_base(self, image: str) -> tuple[ImageRef, bool]:
-        """Return the image for the build, and whether it is another one than its name stands for on the engine.
+        """Pull a base image, and return it with whether it differs from the image that has that name on the engine.
 
-        Containers find their images by the same names and digests, so those must stay with the node's own architecture.
+        Containers find their images by the same names and digests, so these must keep pointing at the node's own
+        architecture.
         """
         wanted = self._find_architecture(image)
         own = ImageRequest(image, self._request.namespace, "always" if self._request.options.pull else "missing")
@@ -96,14 +104,14 @@ class BasePulls:
             return usual, False
         await self._show(f"pulling {image} for {other.platform}")
         found = await self._pulls.ensure(other, lambda _: None)
-        # The containerd store has all platforms under one id. The others have moved the tag.
+        # The containerd store keeps all platforms under one id. Other stores have moved the tag to the new image.
         is_beside = found.image_id != usual.image_id and not digest_in(self._name_on_engine(image))
         if is_beside and not self._info.has_containerd_store:
             await self._engine.tag(usual.image_id, [tagged(image)])
         return found, is_beside
 
     def _check_architecture(self, image: str, found: ImageRef) -> None:
-        """Refuse an image of the cluster that BuildKit would pass over for a registry's image of the same name."""
+        """Refuse a cluster image of the wrong architecture, which BuildKit would skip for a registry's of that name."""
         wanted, made_for = self._find_architecture(image), architecture(found.architecture)
         if self._engine.has_buildkit and not self._info.has_containerd_store and made_for not in ("", wanted):
             raise BuildFailed(f"{image}, which the cluster holds, is made for {made_for}, and the build needs {wanted}")

@@ -1,4 +1,4 @@
-"""Keeps the secrets and SSH keys of a build from the log, and its results from other namespaces. Pure."""
+"""Protects a build's secrets and SSH keys: masks them in the log, and isolates the build cache by namespace."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ _RESERVED_DOMAIN = ".hivemind-build.invalid"
 
 
 class LogMask:
-    """Hides each line of the secrets and of `others`. Very short ones stay, as in the logs of pipelines."""
+    """Masks every line of the build secrets and of `others` in log text.
+
+    Very short lines are not masked, as in pipeline logs.
+    """
 
     def __init__(self, credentials: BuildCredentials, others: Sequence[str] = ()) -> None:
         texts = (*(value.decode(errors="replace") for value in credentials.secrets.values()), *others)
         lines = {line.strip() for text in texts for line in text.splitlines()}
-        # The longest first, since one may be part of another.
+        # Replace the longest first, since one may be part of another.
         self._hidden = sorted((line for line in lines if len(line) >= _SHORTEST_HIDDEN), key=len, reverse=True)
 
     def apply(self, text: str) -> str:
@@ -27,11 +30,11 @@ class LogMask:
 
 
 def scope_hosts(extra_hosts: Sequence[str], namespace: str, credentials: BuildCredentials) -> list[str]:
-    """Return `extra_hosts`, with a name that only builds of `namespace` can have if there are credentials.
+    """Return `extra_hosts`, plus a host name that is unique to `namespace` if the build has credentials.
 
-    BuildKit's cache keys omit the values of secrets. So the same Dockerfile in another namespace, such as the preview
-    of a fork, would get the layers that were made with them. Host names are in the keys of all RUN steps, and in no
-    layer.
+    BuildKit's cache keys omit the values of secrets. The same Dockerfile in another namespace, such as a fork's
+    preview, would therefore get the layers that were made with them. Extra host names are part of the cache keys of all
+    RUN steps, but do not end up in any layer.
     """
     hosts = [entry for entry in extra_hosts if _RESERVED_DOMAIN not in entry.lower()]
     if credentials.secrets or credentials.ssh_keys:

@@ -1,4 +1,4 @@
-"""Builds images on any node with a container engine."""
+"""Routes an image build to a suitable node with a container engine."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from runtime.peers.nodes import Nodes
 from runtime.registry.blobs import Blobs
 
 _EVENTS = 256
-"""How many lines of the log may wait for a slow client before the build waits, too."""
+"""How many log lines are buffered for a slow client before the build has to wait."""
 
 
 class BuildGateway:
-    """Chooses the node of a build, and passes its context and events."""
+    """Chooses the node for a build, sends it the build context, and relays the build's events."""
 
     def __init__(
         self,
@@ -48,9 +48,10 @@ class BuildGateway:
     async def build(
         self, request: BuildRequest, context: AsyncIterator[bytes]
     ) -> AsyncIterator[AsyncIterator[BuildEvent]]:
-        """Build `context`, a tar archive. Entering returns when all of it has arrived; leaving cancels the build.
+        """Build the tar archive `context`, and yield the build's events.
 
-        Raises GatewayError if no node can build.
+        Entering the block waits until the whole context has arrived, and leaving it cancels the build. Raises
+        GatewayError if no node can build.
         """
         state, options = self._state(), request.options
         if options.platforms:

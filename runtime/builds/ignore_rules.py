@@ -1,4 +1,4 @@
-"""Which paths an ignore file keeps out of a build context. Pure.
+"""Evaluates .dockerignore rules: which paths are excluded from a build context.
 
 Source: moby/patternmatcher (`MatchesUsingParentResults`, and the package ignorefile), and filter.go of
 tonistiigi/fsutil, with which BuildKit walks a context.
@@ -18,7 +18,7 @@ _WILDCARD = re.compile(r"[*?\[\]^\\]")
 
 
 class _Verdict(Struct, frozen=True):
-    """`applied`: the numbers of the patterns that also apply to everything below the path."""
+    """The result for one path. `applied` holds the indexes of the patterns that also apply to everything below it."""
 
     is_ignored: bool = False
     applied: frozenset[int] = frozenset()
@@ -26,16 +26,18 @@ class _Verdict(Struct, frozen=True):
 
 
 class IgnoreRules:
-    """The rules of one ignore file. Paths are relative to the context, with slashes.
+    """The rules of one ignore file. Paths are relative to the context, with forward slashes.
 
-    The last matching pattern decides, but a directory passes down only the patterns that changed its own result. So
-    after ``**/.env``, the exception ``!config`` does not bring back config/.env, since config was not ignored.
+    The last matching pattern wins, but a directory passes down only the patterns that changed its own result. For
+    example, after ``**/.env``, the exception ``!config`` does not re-include config/.env, since config itself was not
+    ignored.
     """
 
     def __init__(self, data: bytes = b"", *, separator: str = "/", more: str = "") -> None:
-        """Raises PatternError.
+        """Parse an ignore file. Raises PatternError.
 
-        `separator`: another one that the patterns may use, as on Windows. `more`: patterns after those of the file.
+        `separator` is an alternative path separator that the patterns may use, as on Windows. `more` holds additional
+        patterns to apply after those of the file.
         """
         lines = _decode(data).replace(separator, "/").split("\n") + more.split("\n")
         self._patterns = [pattern for line in lines if (pattern := parse_pattern(line)) is not None]
@@ -45,15 +47,15 @@ class IgnoreRules:
         self._folders = {"": _Verdict()}
 
     def ignores(self, path: str) -> bool:
-        """Whether `path` stays out. An ignored directory is still sent if something below it is."""
+        """Return whether `path` is excluded. An excluded directory is still sent if anything below it is included."""
         return self._judge(path, self._judge_folder(path.rpartition("/")[0])).is_ignored
 
     def skips(self, folder: str) -> bool:
-        """Whether everything in `folder` stays out, so that it need not be read."""
+        """Return whether everything in `folder` is excluded, so that it need not be read."""
         return self._judge_folder(folder).is_skipped
 
     def has_exception_in(self, folder: str) -> bool:
-        """Whether an exception spells out `folder`, or a path below it."""
+        """Return whether a ``!`` exception literally names `folder` or a path below it."""
         return any(each.startswith(f"{folder}/") for each in self._exceptions)
 
     def _judge_folder(self, folder: str) -> _Verdict:
@@ -81,7 +83,10 @@ class IgnoreRules:
 
 
 def _decode(data: bytes) -> str:
-    """Bytes that are not UTF-8 are allowed, as in comments. PowerShell writes UTF-16. Raises PatternError."""
+    """Decode an ignore file. Raises PatternError.
+
+    Bytes that are not UTF-8 are allowed, for example in comments. UTF-16 is supported because PowerShell writes it.
+    """
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return data.decode("utf-16", errors="replace")
     if b"\0" in data:

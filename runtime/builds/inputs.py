@@ -1,4 +1,4 @@
-"""Prepares what BuildKit reads through the session of a build: its files, named contexts and credentials."""
+"""Prepares the inputs that BuildKit reads through a build's session: files, named contexts and credentials."""
 
 from __future__ import annotations
 
@@ -28,10 +28,11 @@ BuildImage = Callable[[SessionInputs, BuildOptions, str], Awaitable[object]]
 async def open_inputs(
     engine: DockerBuilds, request: BuildRequest, context: Staged, registry: str, build_image: BuildImage
 ) -> AsyncIterator[SessionInputs | None]:
-    """Yield the inputs; None if the engine must unpack the archive itself. Raises BuildFailed, EngineError, OSError.
+    """Yield the session inputs, or None if the engine must unpack the context archive itself.
 
-    The API of engines has no named contexts. So each becomes an image for the duration of the block, with only the
-    files that the Dockerfile takes from it. `registry` is the address in their names; they are never pushed.
+    The engine API does not support named contexts, so each one becomes a temporary image for the duration of the block,
+    with only the files that the Dockerfile uses from it. `registry` is the address in the names of these images, but
+    they are never pushed. Raises BuildFailed, EngineError and OSError.
     """
     options = request.options
     text = await context.text(options.dockerfile) if engine.has_buildkit else ""
@@ -55,7 +56,7 @@ async def open_inputs(
         if images:
             text = replace_images(text, options.args, images)
         if options.no_cache_filter:
-            # The API has no such filter either. Arguments are in the cache keys of all RUN steps after them.
+            # The API does not support this filter either. An ARG is part of the cache key of every RUN step after it.
             text = add_to_stages(text, options.no_cache_filter, f"ARG HIVEMIND_NO_CACHE={secrets.token_hex(8)}")
         yield SessionInputs(
             context=trees[0],
@@ -76,7 +77,7 @@ def _check_uploadable(request: BuildRequest, *, has_buildkit: bool) -> None:
 
 
 def _make_cache_key(request: BuildRequest, context: str = "") -> str:
-    """The tag is left out, because it may change with each commit."""
+    """Return the cache key for a build's context. The image's tag is omitted, as it may change with each commit."""
     repository = name_at("", request.namespace, request.images[0]).rpartition(":")[0]
     return hashlib.sha256(f"{repository} {context}".encode()).hexdigest()
 

@@ -32,7 +32,7 @@ from runtime.tasks.image_pulls import ImageKeeper, ImagePulls, ImageRequest
 log = structlog.get_logger()
 
 MOST_S = 4 * 3600.0
-"""A build that hangs ends after this time, because other builds wait for it."""
+"""The time limit for a build. A hung build must end, because other builds are waiting for it."""
 
 _REGISTRY_WINS = (
     "this node's engine took the image from a registry or mirror, although the cluster holds one of that name; "
@@ -43,10 +43,10 @@ Emit = Callable[[BuildEvent], Awaitable[None]]
 
 
 class NodeBuilder:
-    """One build at a time, since all steps that an engine runs at once share their limits.
+    """Runs the builds on this node, one at a time, because all concurrent steps of an engine share their limits.
 
-    `engine`: None if this node's engine does not build images. `limits`: of a build, by namespace. `most_s`: the
-    longest time of a build. `on_built` is called after each build, also a failed one.
+    `engine` is None if this node's engine cannot build images. `limits` returns a build's resource limits for a
+    namespace. `most_s` is the time limit for a build. `on_built` is called after each build, even a failed one.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class NodeBuilder:
         return self._turn.locked()
 
     async def build(self, request: BuildRequest, context: AsyncIterator[bytes], emit: Emit) -> None:
-        """Build and store an image. The last event says how it ended. Cancelling the call cancels the build."""
+        """Build and store an image. The last event reports the result. Cancelling the call cancels the build."""
         await emit(BuildEvent(node_id=self._node_id))
         if self._engine is None:
             await emit(BuildEvent(error=f"node {self._node_id} has no container engine that builds images"))
@@ -108,7 +108,7 @@ class NodeBuilder:
     async def _end(
         self, engine: DockerBuilds, request: BuildRequest, context: AsyncIterator[bytes], emit: Emit
     ) -> BuildEvent:
-        """Build, and return the last event. The build is cancelled if it takes too long or fills a disk."""
+        """Run the build, and return its final event. The build is cancelled if it takes too long or fills a disk."""
         end = BuildEvent(error=f"a disk of node {self._node_id} is nearly full")
         limits = self._limits(request.namespace)
 
@@ -145,10 +145,11 @@ class NodeBuilder:
         if not info.limits_memory:
             await show("the steps have no memory limit: this node's engine has no memory controller")
         names = [name_at(self._door.address, request.namespace, image) for image in request.images]
-        # Before the checks, which must see the images that the build will get.
+        # This comes before the checks, which must see the same images that the build will get.
         await self._pulls.lent_names.take_back()
         bases = await BasePulls(engine, info, self._pulls, self._logins, request, show).pull()
-        # In the image, the fingerprint would give each edit of the context another digest, and so restart containers.
+        # If it were stored in the image, the fingerprint would give every edit of the context a new digest, and so
+        # restart containers.
         labels = dict(request.options.labels)
         made_from = labels.pop(CONTEXT_LABEL, "")
         hosts = scope_hosts(request.options.extra_hosts, request.namespace, request.credentials)
@@ -163,7 +164,8 @@ class NodeBuilder:
         pinned_digests = set(map(digest_in, request.bases))
 
         async def check_step(step: str) -> None:
-            # The engine may read the Dockerfile otherwise than `base_images`, and base images can have ONBUILD.
+            # The engine may parse the Dockerfile differently than `base_images`, and base images can have ONBUILD
+            # instructions.
             if image := find_loaded_image(step):
                 # With the containerd store, an image's id is its digest.
                 is_other = tagged(image) in held and digest_in(image) not in ("", held[tagged(image)], *pinned_digests)
@@ -174,7 +176,7 @@ class NodeBuilder:
                 raise BuildFailed(f"{step}: {NO_URLS}")
 
         if engine.has_buildkit:
-            # Otherwise all builds of the node share the directories of `RUN --mount=type=cache`.
+            # Otherwise all builds on the node would share the directories of `RUN --mount=type=cache`.
             options = replace(options, args={**options.args, "BUILDKIT_CACHE_MOUNT_NS": request.namespace})
 
         async def build_context(inputs: SessionInputs, options: BuildOptions, name: str) -> None:
@@ -194,14 +196,16 @@ class NodeBuilder:
             await engine.push(name, self._door.login)
             if made_from:
                 await self._content.record_build(request.namespace, image, made_from)
-        # From now on, the engine's copy is one that the cluster could pull again.
+        # From now on, the engine's copy can be pulled again from the cluster's registry.
         pulled = replace(await engine.image(names[0]), pulled=True)
         for name in names:
             await self._keeper.note_pull(pulled, request.namespace, name, login=True)
         return digest_in(self._pulls.name_on_engine(request.images[0], request.namespace))
 
     async def _check_image(self, engine: DockerBuilds, image: str, namespace: str) -> None:
-        """Raises BuildFailed if the engine has `image`, and containers of `namespace` could not use it."""
+        """Raise BuildFailed if the engine has `image` but the containers of `namespace` would not be allowed to use
+        it.
+        """
         if image.startswith(f"{self._door.address}/"):
             found = image_at(image.removeprefix(f"{self._door.address}/"))
             if found is None or found[0] != namespace:
@@ -210,7 +214,7 @@ class NodeBuilder:
         try:
             present = await engine.image(image)
         except ImageNotFound:
-            return  # The engine asks the registry, without a login.
+            return  # The engine will pull it from the registry, without credentials.
         if self._keeper.must_ask(present, namespace, image):
             try:
                 await self._pulls.ensure(ImageRequest(image, namespace, "always"), lambda _: None)

@@ -1,4 +1,4 @@
-"""On which node an image is built. Pure."""
+"""Chooses the node on which an image is built."""
 
 from __future__ import annotations
 
@@ -25,15 +25,14 @@ def place(
     image: str = "",
     needs_docker: bool = False,
 ) -> str:
-    """The node that builds for `namespace`: `own_id` if it can, unless it `is_busy` and another one can.
+    """Return the node that should run a build for `namespace`. Raises GatewayError if no node can.
 
-    Only nodes that suit `platform` best can; see `choose_builders`. The node that built the current `image` comes
-    first, even if it is busy: only its cache gives unchanged files the same digest, with which no container restarts.
+    Only the nodes that best suit `platform` are considered; see `choose_builders`. The node that built the current
+    `image` comes first, even if it is busy: only its cache gives unchanged files the same digest, which avoids
+    restarting containers. Otherwise this node, `own_id`, is preferred, unless it `is_busy` and another node can build.
 
-    A tenant whose CPU or memory is limited has all its builds on one node. Nodes build one image at a time, so it
-    cannot take the builders of the whole cluster.
-
-    Raises GatewayError if there is none.
+    All builds of a tenant with a CPU or memory quota go to one node. Nodes build one image at a time, so that tenant
+    cannot occupy all of the cluster's builders.
     """
     owner = state.find_node_tenant(namespace)
     builders = [node for node in state.nodes.values() if node.facts.engine in _BUILDERS and node.belongs_to(owner)]
@@ -56,17 +55,18 @@ def place(
 
 
 def choose_platform(state: State, platforms: Sequence[str]) -> str:
-    """Return the one of `platforms` that most nodes with an engine have; of equals, the first."""
+    """Return the entry of `platforms` that the most builder nodes have. Ties go to the first."""
     nodes = (node for node in state.nodes.values() if node.facts.engine in _BUILDERS)
     counts = Counter(architecture(node.facts.architecture) for node in nodes)
     return max(platforms, key=lambda platform: counts[parse_architecture(platform)])
 
 
 def choose_builders(nodes: Sequence[Node], platform: str = "") -> list[Node]:
-    """Return those of the schedulable `nodes` that suit a build for `platform` best.
+    """Return the schedulable `nodes` that best suit a build for `platform`.
 
-    These have its architecture, or else can run it. Failing that, all do, since a Dockerfile may cross-compile. Without
-    a platform, they have the architecture that most nodes have, so that the image does not depend on who was asked.
+    Nodes of that architecture are preferred, then nodes that can emulate it. If there are none, all nodes qualify,
+    since a Dockerfile may cross-compile. Without a platform, the most common architecture is used, so that the image
+    does not depend on which node received the request.
     """
     able = [node for node in nodes if node.schedulable]
     wanted = parse_architecture(platform)

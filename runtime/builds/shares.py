@@ -1,4 +1,4 @@
-"""What the steps of pipelines and Dockerfiles may use. Pure."""
+"""Computes the CPU and memory limits for the steps of pipelines and Dockerfile builds."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from consensus.store.tenancy import find_limited_tenant
 from runtime.engine.docker.step_cgroups import StepLimits
 
 LEAST = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
-"""A smaller quota would end each command at once. Docker takes 0 for no limit."""
+"""The minimum limits. Smaller ones would kill every command immediately, and Docker treats 0 as unlimited."""
 
 
 def share(state: State, namespace: str, most: StepLimits) -> StepLimits:
-    """The limits of a container of `namespace`: those of its tenant's quotas, but no more than `most`."""
+    """Return the limits for a step in `namespace`: its tenant's quotas, capped at `most`."""
     tenant = find_limited_tenant(state, namespace)
     if tenant is None:
         return most

@@ -1,4 +1,7 @@
-"""Keeps the archives of a build on disk, so that its client need not wait, and the builder can read single files."""
+"""Buffers a build's context archives on disk.
+
+The client then does not have to wait for the builder, and the builder can read individual files.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ _UNREADABLE = (tarfile.TarError, EOFError, KeyError, zlib.error, lzma.LZMAError,
 
 
 class Staged(AsyncIterator[bytes]):
-    """The pieces of a temporary file with the archive of a context, followed by those of its named contexts.
+    """Iterates over the chunks of a temporary file that holds a build context's archive and its named contexts.
 
-    Call the other methods before the first piece is read.
+    Call the other methods before reading the first chunk.
     """
 
     def __init__(self, file: BinaryIO) -> None:
@@ -38,14 +41,20 @@ class Staged(AsyncIterator[bytes]):
         self._pieces = LocalFile(file, 0)
 
     async def text(self, name: str) -> str:
-        """The text file `name` of the context; "" if there is none, or if the engine might unpack another one there."""
+        """Return the text file `name` from the context.
+
+        Returns "" if the file is missing, or if the engine might unpack a different file at that path.
+        """
         try:
             return await trio.to_thread.run_sync(self._text, name)
         finally:
             self._file.seek(0)
 
     async def index(self, count: int) -> list[ContextFiles] | None:
-        """Return the files of the first `count` archives; None if only the engine can unpack one. Raises OSError."""
+        """Index the files of the first `count` archives, or return None if only the engine can unpack one of them.
+
+        Raises OSError.
+        """
         try:
             return await trio.to_thread.run_sync(self._index, count)
         except (*_UNREADABLE, IrregularArchive):
@@ -65,7 +74,7 @@ class Staged(AsyncIterator[bytes]):
             file = None if entry is None or entry.size > _LARGEST_TEXT else self._first.extractfile(entry)
             return "" if file is None else file.read(_LARGEST_TEXT).decode(errors="surrogateescape")
         except _UNREADABLE:
-            return ""  # The builder says what is wrong with the archive.
+            return ""  # The builder will report what is wrong with the archive.
 
     def _index(self, count: int) -> list[ContextFiles]:
         archives = [self._first]
@@ -79,7 +88,7 @@ class Staged(AsyncIterator[bytes]):
         return [ContextFiles.from_members(each, self._file.fileno()) for each in members]
 
     def _skip_padding(self, offset: int) -> None:
-        """Go to the first header after the empty blocks that end an archive."""
+        """Seek to the first header after the empty blocks that end an archive."""
         self._file.seek(offset)
         while self._file.read(tarfile.BLOCKSIZE) == bytes(tarfile.BLOCKSIZE):
             offset += tarfile.BLOCKSIZE
@@ -103,7 +112,10 @@ def _find(tar: tarfile.TarFile, name: str) -> tarfile.TarInfo | None:
 
 @asynccontextmanager
 async def staged(blobs: Blobs, pieces: AsyncIterator[bytes]) -> AsyncIterator[Staged]:
-    """All of `pieces`, read from a temporary file. Raises GatewayError if the disk has no room, and their errors."""
+    """Write all chunks to a temporary file, and yield it as a `Staged`.
+
+    Raises GatewayError if the disk is full, and any error from `pieces`.
+    """
     if isinstance(pieces, Staged):
         yield pieces
         return

@@ -1,4 +1,4 @@
-"""Both ends of the stream of a build on another node: the context goes there, and the events come back."""
+"""The client and server sides of a remote image build: the context is streamed there, and events come back."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def _send_context(stream: PeerStream, context: AsyncIterator[bytes]) -> No
 
 
 async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> None:
-    """Send the events of a build. It ends when the other node closes the stream."""
+    """Run a build for another node and send its events. The build is cancelled if that node closes the stream."""
     request = msgspec.convert(body, BuildRequest)
     context = _Context(FrameReader(stream))
 
@@ -69,7 +69,7 @@ async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> N
 
 
 class _Context(AsyncIterator[bytes]):
-    """The pieces of a context that another node sends. `ended`: nothing more comes."""
+    """The chunks of a build context received from another node. `ended` is set after the last one."""
 
     def __init__(self, frames: FrameReader) -> None:
         self._frames = frames
@@ -96,7 +96,7 @@ async def _submit_remotely(
 
 
 async def _respond_to_submission(submit: _Submit, peer: str, body: Any, stream: PeerStream) -> None:
-    """Send an empty Response or an error once the context has arrived, and then the events."""
+    """Handle a submitted build: send an empty Response or an error once the context has arrived, then the events."""
     context = ReceivedPieces(peer, FrameReader(stream), GATEWAY_ERRORS, GatewayError)
 
     async def send_events(events: AsyncIterator[BuildEvent]) -> None:
@@ -120,7 +120,7 @@ async def _wait_closed(stream: PeerStream) -> None:
 
 
 class _Events(AsyncIterator[BuildEvent]):
-    """The events that another node sends. If they break off, the last one says so."""
+    """The build events received from another node. If the stream breaks, a final error event says so."""
 
     def __init__(self, node_id: str, frames: FrameReader) -> None:
         self._node_id = node_id
@@ -147,7 +147,9 @@ def _describe_break(node_id: str, error: Exception) -> BuildEvent:
 SUBMIT: StreamingService[[BuildRequest, AsyncIterator[bytes]], RunningBuild] = StreamingService(
     "image.submit_build", _submit_remotely, _respond_to_submission
 )
-"""Takes a context while the client still sends it, checks its Dockerfile, and builds it. BUILD expects that check."""
+"""Receives a context while the client is still sending it, checks its Dockerfile, and builds it. BUILD assumes that
+this check was done.
+"""
 BUILD: StreamingService[[BuildRequest, AsyncIterator[bytes], _Emit], Awaitable[None]] = StreamingService(
     "image.build", _build_remotely, _respond
 )

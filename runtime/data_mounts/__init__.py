@@ -1,10 +1,10 @@
-"""Secrets and configs in the containers of this node.
+"""Provides secrets and configs to the containers on this node.
 
-Their files are in memory, in a folder for each task, which is mounted into its containers. They are written before each
-start, because the folder is gone after a restart of the machine.
+Their files are kept in memory, in one folder per task, which is mounted into the task's containers. They are written
+before each start, because the folder does not survive a reboot.
 
 plan           pure: the files, variables and mounts of one container
-memory_folder  the file system in memory
+memory_folder  the in-memory file system
 files          writes the files of a container
-delivery       decrypts the values and writes them before a start, replaces them with new versions, and removes them
+delivery       decrypts the values and writes them before a start, updates them to new versions, and removes them
 """

@@ -1,4 +1,4 @@
-"""Brings secrets and configs to the containers of this node, and keeps them up to date."""
+"""Delivers secrets and configs to the containers on this node, and keeps them up to date."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ from runtime.supervision.problems import note_problem
 log = structlog.get_logger()
 
 _MAIN = "_main"
-"""The folder of the main container. No other container can have this name."""
+"""The folder name for the main container. No other container can have this name."""
 _RETRY_S = 5.0
 _BATCH_S = 0.1
-"""Changes of the cluster's state within this time are looked at together, as all tasks with files are looked at."""
+"""State changes within this time are handled together, because each check covers all tasks with files."""
 
 
 def _containers(spec: AppSpec) -> tuple[ContainerSettings, ...]:
@@ -54,10 +54,10 @@ class DataUnavailable(InvalidSpec):
 
 
 class DataValues(Protocol):
-    """The values in the cluster's state. Called in worker threads."""
+    """Reads the values of secrets and configs from the cluster's state. It is called in worker threads."""
 
     def value(self, kind: DataKind, name: str, version: int) -> bytes:
-        """The plain value of a version. `name` is the key of the row. Raises LookupError, whose text says why."""
+        """Return the plaintext of a version. `name` is the row's key. Raises LookupError with the reason."""
         ...
 
 
@@ -65,9 +65,9 @@ class DataDelivery:
     """Provides this node's containers with their secrets and config files.
 
     Args:
-        fsm: this node's replica of the cluster's state.
-        folder: has a folder for each task with secrets or configs.
-        remote: whether the engine is on another machine, which cannot mount files of this one.
+        fsm: this node's copy of the replicated state.
+        folder: contains a folder for each task with secrets or configs.
+        remote: whether the engine is on another machine, and so cannot mount this machine's files.
     """
 
     def __init__(
@@ -79,18 +79,18 @@ class DataDelivery:
         self._values = values
         self._remote = remote
         self._lock = trio.Lock()
-        # The spec by which each task's files were last written; None if an earlier run of the daemon wrote them.
+        # The spec from which each task's files were last written; None if an earlier run of the daemon wrote them.
         self._tasks: dict[str, AppSpec | None] = {}
-        # When to write again what could not be written, by the loop's clock.
+        # When to retry each task's failed write, by trio's clock.
         self._retry_at_s: dict[str, float] = {}
         # Signals to send, as (id of the container, signal).
         self._signals: dict[tuple[str, str], None] = {}
         self._lent: set[str] = set()
 
     async def provide(self, task_id: str, settings: ContainerSettings) -> Delivered:
-        """Write the files of one container, which is created or started afterwards.
+        """Write the secret and config files of one container, before it is created or started.
 
-        `settings` are those of an app for the main container, or of an init container or sidecar.
+        `settings` is the app's spec for the main container, or the spec of an init container or sidecar.
 
         Raises:
             DataUnavailable: a value does not exist, or this node cannot deliver it.
@@ -109,7 +109,7 @@ class DataDelivery:
 
     @asynccontextmanager
     async def lend(self, key: str, settings: ContainerSettings) -> AsyncIterator[Delivered]:
-        """As `provide`, for a container that belongs to no task. Its files are removed after the block."""
+        """Like `provide`, for a container that belongs to no task. Its files are removed after the block."""
         self._lent.add(key)
         try:
             yield await self.provide(key, settings)
@@ -120,7 +120,9 @@ class DataDelivery:
                     await self._remove(key)
 
     def _latest(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
-        """The container's present settings: its secrets may have got new versions since the task was placed."""
+        """Return the container's current settings, since its secrets may have new versions since the task was
+        placed.
+        """
         task = self._fsm.state.tasks.get(task_id)
         if task is None:
             return settings
@@ -155,7 +157,7 @@ class DataDelivery:
         return self._values.value(version.kind, version.name, version.version)
 
     async def clear(self) -> None:
-        """Remove all files, when this node has left the cluster and its containers are gone."""
+        """Remove all files, after this node has left the cluster and its containers are gone."""
         async with self._lock:
             self._tasks.clear()
             try:
@@ -171,9 +173,9 @@ class DataDelivery:
         caught_up: Callable[[], Awaitable[None]],
         container: Callable[[str], ContainerState | None],
     ) -> None:
-        """Run until cancelled: replace files when a task gets other versions, and remove those of ended tasks.
+        """Update files when a task gets new versions, and remove the files of ended tasks. Runs until cancelled.
 
-        `container` returns the last known state of a container, by the id that `labels.beside` explains.
+        `container` returns the last known state of a container, given its id as described in `labels.beside`.
         """
         await caught_up()
         if self._folder.path.exists():
@@ -197,7 +199,9 @@ class DataDelivery:
     async def _update(
         self, task_id: str, node_id: str, state: State, container: Callable[[str], ContainerState | None]
     ) -> bool:
-        """Returns whether something is left to do that no change of the cluster's state will tell."""
+        """Update one task's files, and return whether work remains that no change of the cluster's state will
+        trigger.
+        """
         if task_id in self._lent:
             return False
         task = state.tasks.get(task_id)
@@ -207,7 +211,7 @@ class DataDelivery:
                 return True
             await self._remove(task_id)
             return False
-        # Not `spec_of`, which makes a new spec at each call if the task has volumes of its own.
+        # Do not use the resolved spec, which is a new object on each call if the task has per-replica volumes.
         spec = state.specs[task.app, task.revision]
         is_new = spec is not self._tasks.get(task_id)
         if is_new or trio.current_time() >= self._retry_at_s.get(task_id, float("inf")):
@@ -235,7 +239,7 @@ class DataDelivery:
             self._signals.update(((container_id, file.signal), None) for file in changed if file.signal)
 
     async def _send_signal(self, key: tuple[str, str], container: ContainerState | None) -> None:
-        """A container that does not run reads the new files at its next start."""
+        """Send a reload signal to a running container. A stopped container reads the new files at its next start."""
         try:
             if container is not None and container.status == "running":
                 await self._engine.kill(container.engine_id, signal=key[1])

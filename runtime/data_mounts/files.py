@@ -1,4 +1,4 @@
-"""Writes the files of one container."""
+"""Writes the secret and config files of one container."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from runtime.data_mounts.plan import DataFile, DataPlan, DataVersion, inside
 
 VARIABLES = "variables.json"
-"""The container's variables with secret values."""
+"""The file with the container's environment variables that have secret values."""
 _WRITTEN = "written.json"
-"""The version that each writable file began with."""
+"""The file that records the version from which each writable file was initialized."""
 _EMPTY_FILE = 0o644
 _SHOWN_FOLDER = 0o755
 _PASSABLE_FOLDER = 0o711
@@ -31,10 +31,10 @@ Value = Callable[[DataVersion], bytes]
 
 
 def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = None) -> list[DataFile]:
-    """Write the files and variables of `plan`, and return the files whose content was another before.
+    """Write the files and variables of `plan`, and return the files whose content changed.
 
-    Files that the plan no longer has are removed. Other users of the machine cannot read any of them, except for the
-    user `reader`. Raises OSError, NotText, and the errors of `value`.
+    Files that are no longer in the plan are removed. No other user of the machine can read any of them, except the user
+    `reader`. Raises OSError, NotText, and any error from `value`.
     """
     folder.parent.mkdir(mode=_PASSABLE_FOLDER, exist_ok=True)
     folder.mkdir(mode=_PRIVATE_FOLDER, exist_ok=True)
@@ -63,7 +63,7 @@ def _read_written(folder: Path) -> dict[str, DataVersion]:
 
 
 def _make_empty(folder: Path, plan: DataPlan) -> None:
-    """Create the empty files and folders. The process engine replaces those that are mount points by links."""
+    """Create the empty files and folders. The process engine replaces those that are mount points with symlinks."""
     for path in (inside(folder, each) for each in (*plan.empty_files, *plan.folders)):
         _refuse_links(folder, path.parent)
     for path in (inside(folder, each) for each in plan.empty_files):
@@ -76,7 +76,7 @@ def _make_empty(folder: Path, plan: DataPlan) -> None:
 
 
 def _refuse_links(folder: Path, path: Path) -> None:
-    """Raise OSError if `path` leads through a link, behind which containers may write."""
+    """Raise OSError if `path` leads through a symlink, whose target containers might be able to write to."""
     while path != folder:
         if path.is_symlink():
             raise OSError(errno.ELOOP, "the process engine cannot put it inside another mount", path.name)
@@ -84,9 +84,9 @@ def _refuse_links(folder: Path, path: Path) -> None:
 
 
 def _let_in(folder: Path, user: int) -> None:
-    """Let `user` pass through the folder, by an access control list: see acl(5), and linux/posix_acl_xattr.h.
+    """Let `user` traverse the folder, using an access control list. See acl(5) and linux/posix_acl_xattr.h.
 
-    As the folder's owner, the user could put a symbolic link in the place of a file, which the daemon would follow.
+    If the user owned the folder instead, they could replace a file with a symlink, which the daemon would follow.
     """
     if user != os.geteuid():
         everybody, passes = 0xFFFFFFFF, 1
@@ -96,7 +96,7 @@ def _let_in(folder: Path, user: int) -> None:
 
 
 class NotText(ValueError):
-    """The value of a variable is not text."""
+    """The value for an environment variable is not text."""
 
 
 def _text(version: DataVersion, value: bytes) -> str:
@@ -113,7 +113,8 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
     path = inside(folder, file.path)
     _refuse_links(folder, path)
     if file.writable and os.geteuid() != 0:
-        # Compose files make most files writable without need, so their owner must not keep a container from starting.
+        # Compose files make most files writable needlessly, so failing to set their owner must not keep a container
+        # from starting.
         file = replace(file, uid=None, gid=None)
     _make_shown(folder, path.parent)
     if not path.exists():
@@ -130,7 +131,7 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
             path.chmod(file.mode | 0o200)
         descriptor = os.open(path, os.O_WRONLY)
         try:
-            # The file is never empty in between: a reader sees the old or the new text, or both parts for a moment.
+            # The file is never empty in between: a reader sees the old text, the new text, or briefly a mix of both.
             os.pwrite(descriptor, content, 0)
             os.ftruncate(descriptor, len(content))
         finally:
@@ -164,7 +165,7 @@ def _gid(gid: int | None) -> int:
 def _replace(
     folder: Path, path: Path, content: bytes, mode: int, uid: int | None = None, gid: int | None = None
 ) -> None:
-    """Replace the file atomically. The new one is prepared outside the folders that containers see."""
+    """Replace the file atomically. The new file is prepared outside the folders that containers can see."""
     new = folder / f".{secrets.token_hex(8)}"
     descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _PRIVATE_FILE)
     try:
@@ -180,7 +181,7 @@ def _replace(
 
 
 def _make_shown(folder: Path, path: Path) -> None:
-    """Create the folder `path` below `folder`, so that every user of the container can read in it."""
+    """Create the folder `path` below `folder`, readable by every user in the container."""
     if path != folder and not path.exists():
         _make_shown(folder, path.parent)
         path.mkdir()

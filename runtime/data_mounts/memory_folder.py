@@ -1,4 +1,4 @@
-"""A folder that is in memory, and so is gone when the machine restarts."""
+"""A tmpfs-backed folder for the secrets and configs of containers, which does not survive a reboot."""
 
 from __future__ import annotations
 
@@ -17,31 +17,35 @@ _NOSUID, _NODEV = 2, 4
 _DETACH = 2
 _SELINUX = Path("/sys/fs/selinux/enforce")
 _SELINUX_LABEL = "system_u:object_r:container_file_t:s0"
-"""Confined containers may open files with this label, and not those with a tmpfs's own."""
+"""The SELinux label that lets confined containers open the files. The default tmpfs label does not."""
 _MODE = 0o711
-"""Other users may pass to the folders below, which have modes of their own, but cannot list them."""
+"""Lets other users traverse the folder but not list it. The subfolders have their own modes."""
 
 
 def usual_path(name: str) -> Path:
-    """The path for the folder `name` on this machine. Only root may write to `/run`."""
+    """Return the default path of the in-memory folder `name` on this machine.
+
+    Only root may write to `/run`, so other users get a path under `XDG_RUNTIME_DIR` or `/dev/shm`.
+    """
     if os.geteuid() == 0:
         return Path("/run/hivemind") / name
     return Path(os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm") / f"hivemind-{os.geteuid()}" / name
 
 
 def folder_of_node(cluster_id: str, node_id: str) -> MemoryFolder:
-    """The folder of a node, of which several can be on one machine."""
+    """Return the in-memory folder of a node. Each node has its own, since several can share a machine."""
     return MemoryFolder(usual_path(f"{cluster_id[:12]}-{node_id}"))
 
 
 class NotInMemory(OSError):
-    """This machine has no file system in memory that the daemon may use."""
+    """Raised if this machine has no in-memory file system that the daemon may use."""
 
 
 class MountPoint(Struct, frozen=True):
-    """A line of /proc/self/mountinfo (proc_pid_mountinfo(5)).
+    """A mounted file system, parsed from a line of /proc/self/mountinfo (see proc_pid_mountinfo(5)).
 
-    `receives` is whether mounts come here from another mount namespace, which then does not see those made here.
+    `receives` is True for a slave mount: mounts propagate to it from another mount namespace, but that namespace does
+    not see mounts made here.
     """
 
     device: str
@@ -50,7 +54,7 @@ class MountPoint(Struct, frozen=True):
 
 
 def mount_point(device: int, text: str) -> MountPoint | None:
-    """The mounted file system with the device number `device`, by the content of mountinfo."""
+    """Find the mount with the device number `device` in the mountinfo `text`; None if there is none."""
     wanted = f"{os.major(device)}:{os.minor(device)}"
     for line in text.splitlines():
         before, _, after = line.partition(" - ")
@@ -62,28 +66,33 @@ def mount_point(device: int, text: str) -> MountPoint | None:
 
 
 class MemoryFolder:
-    """The folder at `path`: a tmpfs of its own, or a part of one where the daemon may not mount file systems.
+    """An in-memory folder at `path`.
 
-    Its own tmpfs is never written to swap, if the kernel can do that (since 6.4).
+    The folder is a dedicated tmpfs. If the daemon may not mount file systems, it is a directory in an existing tmpfs
+    instead. A dedicated tmpfs is never swapped out, if the kernel supports that (since Linux 6.4).
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def open(self) -> Path:
-        """Create the folder if necessary, and return it. Raises OSError; NotInMemory if it would be on a disk."""
+        """Create the folder if necessary, and return its path.
+
+        Raises NotInMemory if the folder would be on a disk, and OSError for other failures.
+        """
         if self.path.is_mount():
             return self.path
         self.path.mkdir(mode=_MODE, parents=True, exist_ok=True)
         for folder in (self.path.parent, self.path):
-            # Where everybody may create folders, another user can have made this one first, to read what is in it.
+            # # In a world-writable directory, another user may have created the folder first in order to read its
+            # contents.
             found = folder.lstat()
             if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
                 raise PermissionError(errno.EPERM, "expected a folder of the daemon's own user", str(folder))
         where = mount_point(self.path.stat().st_dev, Path("/proc/self/mountinfo").read_text())
         in_memory = where is not None and where.file_system == "tmpfs"
         if in_memory and where is not None and where.receives:
-            # The engine is in another mount namespace, and would not see a file system that is mounted here.
+            # # The container engine is in another mount namespace, and would not see a tmpfs mounted here.
             return self.path
         try:
             _mount(self.path)
@@ -101,7 +110,7 @@ class MemoryFolder:
             self.remove()
 
     def remove(self) -> None:
-        """Remove the folder with all that is in it."""
+        """Delete the folder and its contents, and unmount its tmpfs."""
         if not self.path.exists():
             return
         for entry in self.path.iterdir():
@@ -112,7 +121,7 @@ class MemoryFolder:
 
 
 def _mount(path: Path) -> None:
-    """Mount a tmpfs, with those options that this kernel and its SELinux policy know."""
+    """Mount a tmpfs at `path`, omitting any options that the kernel or its SELinux policy rejects."""
     labels = (f",context={_SELINUX_LABEL}", "") if _SELINUX.exists() else ("",)
     for options in (f"mode={_MODE:o}{swap}{label}" for label in labels for swap in (",noswap", "")):
         if not _libc.mount(b"tmpfs", os.fsencode(path), b"tmpfs", _NOSUID | _NODEV, options.encode()):

@@ -1,9 +1,11 @@
-"""What a container gets from its secrets and configs: files, variables, and the mounts that show it the files. Pure.
+"""Plans the files, environment variables and mounts that give a container its secrets and configs.
 
-In `/run/secrets`, `/run/configs` and its `data_directories`, a container sees a whole folder, so files there are
-replaced atomically. Anywhere else it sees a single file, because a mounted folder would hide the image's own files
-beside it. So does it where the file is writable. A single file must be rewritten in place: a mounted file that is
-replaced by a rename keeps its old content in the container.
+This module does no I/O.
+
+`/run/secrets`, `/run/configs` and the container's `data_directories` are mounted as whole folders, so files in them can
+be replaced atomically. Any other file is mounted individually, because mounting its folder would hide the image's own
+files there. Writable files are also mounted individually. An individually mounted file must be rewritten in place:
+after a rename, the container would still see the old content.
 """
 
 from __future__ import annotations
@@ -21,11 +23,11 @@ from runtime.engine.base import ContainerSpec, Mount
 from runtime.labels import SECRET_VARIABLES
 
 FOLDERS = ("/run/secrets", "/run/configs")
-"""The folders that are mounted whole."""
+"""The default folders for secrets and configs, which are mounted whole rather than file by file."""
 
 
 class DataVersion(Struct, frozen=True):
-    """A version of a secret or config. `name` is the key of its row."""
+    """Identifies one version of a secret or config. `name` is its key in the cluster state."""
 
     kind: DataKind
     name: str
@@ -36,14 +38,14 @@ class DataVersion(Struct, frozen=True):
 
 
 class DataFile(Struct, frozen=True, kw_only=True):
-    """A file of the container.
+    """A file that delivers a secret or config to a container.
 
     Attributes:
-        path: its absolute path in the container.
-        uid, gid: by default the daemon's own, which is usually root.
-        in_place: whether the container sees only this file, so that it must not be replaced by a rename.
-        writable: whether the container may change the file, which is then rewritten only for another version.
-        signal: the signal that the container gets after a change; "" for none.
+        path: the absolute path in the container.
+        uid, gid: the file's owner; None for the daemon's user and group, usually root.
+        in_place: whether the file is mounted individually, and so must not be replaced by a rename.
+        writable: whether the container may modify the file. If so, it is rewritten only when the version changes.
+        signal: the signal to send to the container after the file changes; "" for none.
     """
 
     value: DataVersion
@@ -57,12 +59,12 @@ class DataFile(Struct, frozen=True, kw_only=True):
 
 
 class DataPlan(Struct, frozen=True, kw_only=True):
-    """All that is written for one container.
+    """The files, variables and mounts that deliver the secrets and configs of one container.
 
     Attributes:
-        variables: the environment variables with secret values, which no file on a disk may contain.
-        empty_files, folders: absolute paths in the container. The folders include the mount points of other mounts,
-            which the engine cannot create in a read-only folder.
+        variables: the environment variables with secret values, which must never be written to disk.
+        empty_files, folders: the absolute container paths to create. The folders include the mount points of other
+            mounts, because the engine cannot create those inside a read-only folder.
     """
 
     files: tuple[DataFile, ...] = ()
@@ -73,11 +75,11 @@ class DataPlan(Struct, frozen=True, kw_only=True):
 
 
 class Delivered(Struct, frozen=True, kw_only=True):
-    """What the engine needs to know for a new container.
+    """The mounts and env file that the engine needs to give a new container its secrets and configs.
 
     Attributes:
-        env_file: the file with the variables that have secret values; "" for none.
-        has_references: whether texts of the container's spec refer to these values.
+        env_file: the path of the file with the secret environment variables; "" for none.
+        has_references: whether strings in the container's spec refer to these variables.
     """
 
     mounts: tuple[Mount, ...] = ()
@@ -85,7 +87,7 @@ class Delivered(Struct, frozen=True, kw_only=True):
     has_references: bool = False
 
     def added_to(self, spec: ContainerSpec) -> ContainerSpec:
-        """`spec` with these mounts and variables."""
+        """Return a copy of `spec` with these mounts and environment variables added."""
         if self == NOTHING:
             return spec
         labels = {**spec.labels, SECRET_VARIABLES: self.env_file} if self.has_references else spec.labels
@@ -96,7 +98,10 @@ NOTHING = Delivered()
 
 
 def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
-    """The plan for any container of a replica, whose own folder on the node is `folder`."""
+    """Plan how to deliver the secrets and configs of one of a replica's containers.
+
+    `folder` is that container's own folder on the node.
+    """
     files, variables = [], {}
     whole = [normal(directory.mount_path) for directory in settings.data_directories]
     others = set(map(normal, _list_other_mounts(settings)))
@@ -142,7 +147,7 @@ def _list_other_mounts(settings: ContainerSettings) -> list[str]:
 
 
 def _find_nearest(path: str, folders: Collection[str]) -> str | None:
-    """Return the innermost of `folders` that `path` is in."""
+    """Return the innermost of `folders` that contains `path`; None if none does."""
     return next((parent for parent in map(str, PurePosixPath(path).parents) if parent in folders), None)
 
 
@@ -151,5 +156,5 @@ def _bind(folder: Path, path: str, *, writable: bool = False) -> Mount:
 
 
 def inside(folder: Path, path: str) -> Path:
-    """The path on the node for an absolute path in the container, whose own folder is `folder`."""
+    """Map an absolute path in a container to its path on the node, under the container's `folder`."""
     return folder / "files" / path.lstrip("/")

@@ -1,36 +1,39 @@
-"""Database apps. `consensus.model.database` defines the terms.
+"""Node-side support for database apps: managed PostgreSQL with replication, WAL archiving and upgrades.
 
-services      the calls of the API and of a writer
-node          assembles the modules below, and follows the state
-versions      keeps an image from starting on the data of another major version
-helpers       containers of the database's image beside its replica
+`consensus.model.database` defines the terms. A writer is the node that runs the server, and a mirror is a node that
+keeps a replica of its volume. "Pure" modules do no I/O.
 
-On the node of the server:
+services      handles the requests from the API and from a writer
+node          wires up the modules below, and reacts to changes of the cluster state
+versions      prevents an image from starting on the data of another major version
+helpers       runs helper containers from the database's image, next to its replica
 
-watch         the work for one running server
-session       a `psql` in the server's container
-server        queries and changes the server; `settings` is pure, and has the text of its files
-preconditions pure: the settings that replication and the archive depend on; `layout` checks the data directory
-postmaster    the server's processes and files, without a login
-positions     pure: WAL positions and file names
-confirmation  keeps a mirror as the synchronous standby, and the cluster's record of it accurate
-fallback      withdraws that record, and releases the commits, while `confirmation` cannot run
-commit_alerts the alerts about both; `waiters` measures for how long commits are blocked
-archiving     runs an archiver for each backup schedule, and raises their alerts
-archiver      sends the WAL to the target of a backup schedule
-repository_archive.py  the archive in the backup repository
-archive       reads and writes the WAL in that target; `catalog` is pure, and says what it can restore
-verification  reads an archive back, and marks what is damaged
-survey        reads what all archives of a database have; `histories` is pure, and chooses among their histories
-restore       point-in-time recovery into a new volume; `restore_losses` says what that drops
-point_replay  replays the archive on a recovery point, for the restore of a stack
-upgrade       runs the stages of a major upgrade; `first_start` decides whether it is rolled back
-conversion    makes a volume for another major version; upgrade_losses.sql finds what that drops
-rehearsal     starts the service's own container on a copy of its data
-workbench     runs the steps of restores and conversions, which are in workbench.sh
+On the server's node:
+
+watch         supervises one running server
+session       a `psql` session in the server's container
+server        queries and configures the server; `settings` (pure) renders its configuration files
+preconditions pure: the settings that replication and archiving require; `layout` checks the data directory
+postmaster    inspects the server's processes and files without logging in
+positions     pure: WAL positions and WAL file names
+confirmation  keeps a mirror as the synchronous standby, and keeps the cluster's record of that accurate
+fallback      withdraws that record and unblocks commits while `confirmation` cannot run
+commit_alerts alerts on blocked or unreplicated commits; `waiters` measures how long commits are blocked
+archiving     runs an archiver for each backup schedule, and raises the archive alerts
+archiver      uploads the WAL to the target of one backup schedule
+repository_archive.py  the WAL archive in the backup repository
+archive       reads and writes the WAL archive in a target; `catalog` (pure) computes the restorable times
+verification  reads an archive back, and marks the damaged objects
+survey        lists all archives of a database; `histories` (pure) chooses the WAL history to restore from
+restore       point-in-time recovery into a new volume; `restore_losses` reports what a restore discards
+point_replay  replays the archived WAL on top of a recovery point, when a stack is restored
+upgrade       runs the stages of a major upgrade; `first_start` decides whether to roll it back
+conversion    builds a volume for another major version; upgrade_losses.sql finds what is not carried over
+rehearsal     test-starts the service's own container on a copy of its data
+workbench     runs the steps of restores and conversions, which workbench.sh implements
 
 On a mirror:
 
-receivers     runs `pg_receivewal`, and keeps its files
-replay        adds these files to a copy that takes over
+receivers     runs `pg_receivewal`, and manages the WAL files that it receives
+replay        adds the received WAL files to a volume copy that takes over in a failover
 """

@@ -1,6 +1,7 @@
-"""Reads and writes the archive of WAL in the target of a backup schedule. `catalog` has its layout.
+"""Reads and writes a PostgreSQL WAL archive in the storage target of a backup schedule.
 
-An object is compressed as a dump is, and encrypted as a backup is.
+`catalog` defines the archive's layout. Objects use the same compression as database dumps, and the same encryption as
+volume backups.
 """
 
 from __future__ import annotations
@@ -29,21 +30,27 @@ _SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 
 
 class ObjectDamaged(StoreError):
-    """The target has returned an object, but not with the contents that were written."""
+    """Raised if an object read from the backup target differs from what was written."""
 
     def __init__(self, entry: Entry, reason: object) -> None:
         super().__init__(f"{_FOLDER}/{entry.name} is damaged: {reason}")
 
 
 def _derive_key(passphrase: bytes, owner: str, system: str) -> sealing.Key:
-    """All objects of a history share a salt, because deriving a key takes a second."""
+    """Derive the encryption key for the objects of one WAL history from the passphrase.
+
+    All objects of a history share one salt, because each key derivation takes a second.
+    """
     return sealing.derive_key(
         passphrase, hashlib.sha256(f"wal {owner} {system}".encode()).digest()[: sealing.SALT_BYTES]
     )
 
 
 class WalArchive:
-    """The archive of one schedule with its present settings. The constructor and all methods raise StoreError."""
+    """The WAL archive of one backup schedule, accessed with the schedule's current settings.
+
+    The constructor and all methods raise StoreError.
+    """
 
     def __init__(self, backups: VolumeBackups, schedule: BackupSchedule) -> None:
         self.owner = backups.mark_owner(schedule)
@@ -54,23 +61,24 @@ class WalArchive:
         self._source = backups, schedule
 
     def _open_store(self, owner: str) -> BackupStore:
-        """Return the folder with the objects of an owner."""
+        """Return the store that holds the WAL objects of `owner`."""
         return self._store
 
     async def _list_objects(self) -> list[StoredBackup]:
         return await self._store.stored()
 
     def read_backup(self, name: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """Read a base backup as a compressed tar. Raises VolumeError."""
+        """Open a base backup as a stream of compressed tar data. Raises VolumeError."""
         backups, schedule = self._source
         return backups.read(schedule.name, name)
 
     async def prepare(self) -> None:
-        """Make the target ready for writes."""
+        """Prepare the backup target for writing."""
         await self._open_store(self.owner).clear([], lambda name: name.startswith(self.owner))
 
     async def read_catalog(self) -> Catalog:
-        # In this order, no base is listed without a backup that exists: the backup is stored first.
+        # # List the WAL objects first. A backup is stored before its `Base` object, so every listed `Base` then has its
+        # backup listed too.
         stored, backups = await self._list_objects(), await self.list_backups()
         entries = (entry for each in stored if (entry := parse_entry(each.name)) is not None)
         damaged = (damage.entry for each in stored if (damage := parse_damage(each.name)) is not None)
@@ -80,7 +88,10 @@ class WalArchive:
         return [name for each in await self._backups.stored() if (name := parse_name(each.name)) is not None]
 
     async def name_history(self, line: str, system: str, owner: str = "") -> History:
-        """Return the history with the schedule's passphrase. By default it is the schedule's own."""
+        """Build the `History` for a database, including the fingerprint of the schedule's passphrase.
+
+        `owner` defaults to this schedule.
+        """
         history = History(owner or self.owner, line, system)
         if (key := await self._find_key(history)) is None:
             return history
@@ -115,7 +126,7 @@ class WalArchive:
         except ArchiveError as error:
             raise ObjectDamaged(entry, error) from error
         except sealing.SealBroken as error:
-            # The name shows that the passphrase is the right one.
+            # # The key fingerprint in the object's name shows that the passphrase is correct, so the data is damaged.
             raise ObjectDamaged(entry, "it cannot be decrypted") from error
         if isinstance(entry, Chunk) and len(data) != entry.end - entry.start:
             raise ObjectDamaged(entry, f"it has {len(data)} bytes")
@@ -144,7 +155,7 @@ class WalArchive:
 
 
 OpenArchive = Callable[[str, str], WalArchive]
-"""Takes a volume, and one of the names of `list_archives`. Raises StoreError."""
+"""Opens a WAL archive, given a volume and an archive name from `list_archives`. Raises StoreError."""
 
 
 def _pack(data: bytes, key: sealing.Key | None) -> bytes:

@@ -1,10 +1,11 @@
-"""Sends the WAL of a running server to the target of one backup schedule.
+"""Uploads the WAL of a running PostgreSQL server to the storage target of one backup schedule.
 
-A replication slot keeps the WAL in the volume until the target has it. The slot is copied with the volume, so after a
-move or a failover the next node goes on where the target ends.
+A replication slot retains the WAL in the volume until it is uploaded. The slot is replicated with the volume, so after
+a move or a failover the next node resumes where the archive ends.
 
-Three tasks share the work, so that a slow target hides nothing and deletions delay nothing: one uploads, one watches
-for new commits while an upload hangs, and one lists the target again and deletes expired objects.
+The work is split into three tasks, so that a slow target cannot hide the archive's lag and deletions cannot delay
+uploads. One task uploads, one polls for new commits while an upload hangs, and one periodically lists the target and
+deletes expired objects.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ SLOTS = f"{PREFIX}archive_"
 _LOOK_S = 5.0
 _LIST_AGAIN_S = 6 * 3600.0
 _READ_BYTES = 1 << 20
-"""So much takes the event loop a few milliseconds to decode."""
+"""The size of one WAL read. Decoding this much blocks the event loop for a few milliseconds."""
 _DELETED = "WAL was deleted from the target, so the recovery window may have gaps"
 _DAMAGED = "objects in the target are damaged, so the recovery window may have gaps"
 
@@ -49,15 +50,16 @@ def name_slot(schedule: str) -> str:
 
 
 class ArchiverDeps(Struct, frozen=True, kw_only=True):
-    """What an archiver needs of its node.
+    """The values and callbacks that an `Archiver` needs from its node.
 
     Attributes:
-        line: that of the volume's data.
-        open_archive: raises StoreError.
-        order_base: asks for a backup, unless one runs or has just failed.
-        report_gap: takes a sentence about a gap that was found.
-        renew_line: gives the volume's data a new line. Raises VolumeError.
-        most_pending_bytes: the WAL that may wait for a target that fails, beside the server's own limit.
+        line: the lineage ID of the volume's data, which changes when the data is restored or rolled back.
+        open_archive: opens the WAL archive. Raises StoreError.
+        order_base: requests a base backup, unless one is in progress or has just failed.
+        report_gap: reports a gap in the archive, given a sentence that describes it.
+        renew_line: assigns a new lineage ID to the volume's data. Raises VolumeError.
+        most_pending_bytes: the maximum amount of WAL to retain while the target is failing. The server's own limit also
+            applies.
     """
 
     line: str
@@ -70,13 +72,13 @@ class ArchiverDeps(Struct, frozen=True, kw_only=True):
 
 
 class _Run:
-    """What is known of the target, from one listing until the next failure.
+    """The archiver's view of the backup target, valid from one listing until the next failure.
 
     Attributes:
-        position: up to which the WAL is in the target.
-        has_base: whether a base backup leads to `position` without a gap.
-        is_relisted: whether the target was listed again since `has_base` was determined.
-        until_s: up to which time the target has all commits. `complete_s` is the same time by trio's clock.
+        position: the WAL position up to which the target has the WAL.
+        has_base: whether the target has a base backup with gap-free WAL from there to `position`.
+        is_relisted: whether the target has been listed again since `has_base` was computed.
+        until_s: the Unix time up to which all commits are archived. `complete_s` is the same time on trio's clock.
     """
 
     def __init__(self, archive: WalArchive, history: History, catalog: Catalog, timelines: list[Timeline]) -> None:
@@ -90,15 +92,22 @@ class _Run:
         self.until_s: float | None = None
         self.complete_s = -math.inf
         self.quiet = ""
-        """The server's `Moment.transactions` if it has committed nothing since the last mark."""
+        """The server's `Moment.transactions` after the archiver's last marker commit.
+
+        It is "" if other transactions ran during that commit. While the server still reports this value, there are no
+        new commits to upload.
+        """
         self.sent_s = -math.inf
 
 
 class Archiver:
-    """Lasts as long as the session with the server, the line of its data, and the settings of the schedule.
+    """Uploads the WAL of one server to the target of one backup schedule.
+
+    An archiver is replaced when the session with the server ends, or when the data's lineage or the schedule's settings
+    change.
 
     Attributes:
-        complete_s: by trio's clock, up to which time all commits can be restored from the target.
+        complete_s: the time on trio's clock up to which all commits can be restored from the target.
     """
 
     def __init__(self, schedule: str, server: Server, deps: ArchiverDeps) -> None:
@@ -110,7 +119,7 @@ class Archiver:
         self._deps = deps
         self._run: _Run | None = None
         self._last_run: _Run | None = None
-        """Knows what the target should have. It outlasts failures, during which objects may go."""
+        """The last view of the target. It is kept across failures, to detect objects that were lost meanwhile."""
         self._wanted = trio.Event()
         self._flushed = trio.Event()
         self._has_new_base = trio.Event()
@@ -121,12 +130,12 @@ class Archiver:
 
     @property
     def listing(self) -> tuple[History, Catalog] | None:
-        """The present history and all that the target has; None while it fails."""
+        """The current WAL history and the catalog of the target; None while archiving is failing."""
         return None if self._run is None else (self._run.history, self._run.catalog)
 
     async def run(self) -> None:
-        """Run until cancelled. Raises SessionLost, in an exception group."""
-        # The archiver retries by its own schedule, and shows each failure.
+        """Archive the WAL until cancelled. Raises SessionLost, wrapped in an exception group."""
+        # # Disable the store's retries: the archiver has its own backoff, and reports every failure.
         with fail_fast():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._keep_looking)
@@ -150,7 +159,7 @@ class Archiver:
             try:
                 await (self.prune() if has_new_base else self.review())
             except StoreError as error:
-                # As for backups, a key may lack the permission to delete. That must not stop the archive.
+                # # As with backups, the access key may lack delete permission. That must not stop archiving.
                 log.warning(
                     "old_wal_not_deleted" if has_new_base else "wal_not_listed", slot=self._slot, reason=str(error)
                 )
@@ -176,12 +185,12 @@ class Archiver:
                 await self._wanted.wait()
 
     async def flush(self) -> None:
-        """Return after an attempt to send all commits up to now. `status` has its result."""
+        """Trigger an upload of all commits so far, and wait for the attempt. `status` shows the result."""
         self._wanted.set()
         await self._flushed.wait()
 
     async def read_moment(self) -> Moment | None:
-        """Return the server's position for a base backup; None if it does not answer."""
+        """Return the server's WAL position and time, for a base backup; None if the query fails."""
         try:
             return await self._server.read_moment()
         except (QueryFailed, SessionLost) as error:
@@ -189,7 +198,7 @@ class Archiver:
         return None
 
     async def measure_size(self) -> int | None:
-        """Return the size of the server's databases in bytes; None if it does not answer."""
+        """Return the total size of the server's databases in bytes; None if the query fails."""
         size_bytes = None
         try:
             size_bytes = await self._server.measure_size()
@@ -198,7 +207,7 @@ class Archiver:
         return size_bytes
 
     async def is_empty(self) -> bool:
-        """Return whether the server is known to have no tables."""
+        """Return whether the server has no tables; False if the query fails."""
         try:
             return not await self._server.has_tables()
         except (QueryFailed, SessionLost) as error:
@@ -206,14 +215,17 @@ class Archiver:
         return False
 
     def add_base(self, before: Moment, after: Moment, number: int, size_bytes: int | None = None) -> None:
-        """Note that the stored backup `number` has a snapshot from between two moments."""
+        """Register the stored backup `number` as a base backup.
+
+        Its snapshot was taken between the moments `before` and `after`.
+        """
         self._new_bases.append((before, after, number, size_bytes))
         self._wanted.set()
 
     async def review(self) -> str:
-        """List the target again, beside the uploads, and report the objects that it has lost. Raises StoreError.
+        """List the target again while uploads continue, and report any lost objects as a gap.
 
-        Returns a sentence about these; "" if there are none.
+        Returns a sentence that describes the loss, or "" if nothing was lost. Raises StoreError.
         """
         async with self._reviewing:
             if (run := self._run) is None:
@@ -231,7 +243,7 @@ class Archiver:
             return gap
 
     async def prune(self) -> None:
-        """Delete the objects that only expired backups need. Raises StoreError."""
+        """Delete the archive objects that only expired backups needed. Raises StoreError."""
         await self.review()
         if (run := self._run) is None:
             return
@@ -283,7 +295,10 @@ class Archiver:
         await self._rewind(run)
 
     async def _look(self, run: _Run) -> Moment:
-        """Read the server's position. If it has committed nothing new, the target is complete up to now."""
+        """Query the server's WAL position, and update the status.
+
+        If there are no new commits, the archive counts as complete up to now.
+        """
         looked_s = self._looked_s = trio.current_time()
         now = await self._server.read_moment()
         if now.transactions == run.quiet:
@@ -299,8 +314,8 @@ class Archiver:
             self.complete_s = max(self.complete_s, run.complete_s)
 
     async def _list(self) -> _Run:
-        """Find out where the target ends."""
-        # First of all, so that no WAL goes while the target is away.
+        """List the target, and determine the WAL position at which to resume uploading."""
+        # # Create the slot first, so that the server retains its WAL even while the target is unreachable.
         kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
         archive, timelines = self._deps.open_archive(), await self._server.list_timelines()
         history = await archive.name_history(self._deps.line, self._server.facts.system)
@@ -317,16 +332,17 @@ class Archiver:
         return run
 
     async def _rewind(self, run: _Run) -> None:
-        """Without a base, send the server's oldest segment again, from its beginning.
+        """Rewind the upload position to the start of the oldest retained segment if there is no base backup.
 
-        A new base needs the whole segment in which it begins, and a quiet server may stay in one for days.
+        A new base backup needs the whole segment in which it starts, and an idle server may stay in one segment for
+        days.
         """
         if not run.has_base:
             kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
             run.position, run.quiet, run.sent_s = min(run.position, kept_from), "", -math.inf
 
     async def _record_bases(self, run: _Run) -> bool:
-        """Write the objects of new base backups. Returns whether there were any."""
+        """Write a `Base` object for each newly registered base backup. Return whether there were any."""
         has_any = bool(self._new_bases)
         while self._new_bases:
             first, last, number, size_bytes = self._new_bases[0]
@@ -341,7 +357,10 @@ class Archiver:
         return has_any
 
     def _find_position(self, run: _Run, kept_from: int) -> str:
-        """Set `position` and `has_base`. Returns a sentence about a new gap; "" if there is none."""
+        """Set `position` and `has_base` of `run` from the target's catalog, and check for a new gap.
+
+        Returns a sentence that describes the gap, or "" if there is none.
+        """
         ends, limit, archived = run.catalog.map_ends(run.history), math.inf, None
         for timeline in reversed(run.timelines):
             if timeline.number in ends:
@@ -357,7 +376,8 @@ class Archiver:
                 f"the server no longer had WAL that the target lacks, so some points in time{since} cannot be restored"
             )
         if self._last_run is None:
-            # A new archiver knows no earlier listing, but sees WAL that no base leads to any more.
+            # # A new archiver has no earlier listing to compare with, but can detect WAL that no longer connects to a
+            # base backup.
             is_cut = last_ms > 0 and not run.has_base
             return (_DAMAGED if run.catalog.damaged else _DELETED) if is_cut else ""
         lost = run.catalog.list_lost(run.history, self._last_run.catalog.list_entries(run.history))
@@ -371,7 +391,7 @@ class Archiver:
         run.catalog.add(entry)
 
     async def _send(self, run: _Run, before: Moment) -> None:
-        """Send the WAL with all commits up to the moment `before`."""
+        """Upload the WAL that contains all commits up to the moment `before`."""
         before_s = self._looked_s
         await self._server.commit_mark()
         after, until_ms = await self._server.read_moment(), math.floor(before.at_s * 1000)
@@ -382,7 +402,8 @@ class Archiver:
             await self._write(run, chunk, await self._read_wal(chunk))
             run.position = end
             await self._server.advance_slot(self._slot, end)
-        # After the WAL: until a timeline has some, the last seconds are restored from its parent.
+        # # Write the forks after the WAL: until a timeline has archived WAL, the last seconds are restored from its
+        # parent.
         for each in run.timelines[1:]:
             fork = Fork(run.history, each, floor_to_segment(each.begin, self._segment_bytes))
             if fork not in run.catalog:
@@ -391,7 +412,7 @@ class Archiver:
         run.quiet = after.transactions if _is_only_mark(before.transactions, after.transactions) else ""
 
     def _locate(self, run: _Run, position: int) -> tuple[int, float]:
-        """Return the timeline whose files have the position, and up to which position they count."""
+        """Return the timeline whose WAL files contain `position`, and the position where the next takes over."""
         limit = math.inf
         for timeline in reversed(run.timelines):
             if (start := floor_to_segment(timeline.begin, self._segment_bytes)) <= position:
@@ -415,7 +436,7 @@ class Archiver:
 def _has_base(run: _Run) -> bool:
     children = {each.parent: each.begin for each in run.timelines}
     return any(
-        # The fork may not be in the target yet.
+        # # Check against the server's timelines, because the `Fork` object may not be uploaded yet.
         chain.end[1] >= run.position and chain.base.end <= children.get(chain.base.timeline, math.inf)
         for chain in run.catalog.list_chains(run.history)
     )
@@ -426,6 +447,9 @@ def _describe_loss(catalog: Catalog, lost: list[Entry]) -> str:
 
 
 def _is_only_mark(before: str, after: str) -> bool:
-    """Return whether just one transaction lies between two snapshots, which have the form ``xmin:xmax:running``."""
+    """Return whether exactly one transaction, the archiver's marker commit, ran between two snapshots.
+
+    The snapshots have PostgreSQL's form ``xmin:xmax:running``.
+    """
     first = before.partition(":")[0]
     return first.isdecimal() and (before, after) == (f"{first}:{first}:", f"{int(first) + 1}:{int(first) + 1}:")

@@ -1,4 +1,8 @@
-"""The archivers of one running server: which schedules get its WAL, their base backups, and their alerts."""
+"""Manages the WAL archivers of one running PostgreSQL server, one for each backup schedule.
+
+This module selects the schedules that receive the WAL, requests their base backups, and raises alerts when an archive
+is late or has a gap.
+"""
 
 from __future__ import annotations
 
@@ -38,17 +42,17 @@ from runtime.databases.services import ArchiveStatus
 from runtime.volumes.results import VolumeBusy
 
 LATE_S = 120.0
-"""How old the oldest unarchived commit may get before the alert."""
+"""The maximum age of the oldest unarchived commit before an alert is raised."""
 _AGAIN_S = 300.0
 _NO_POOL = "base backups need snapshots, and its volume is not in the storage pool"
 
 
 class _Progress(Struct):
-    """What the archivers of one schedule have reached. It outlasts them, since each lost session ends them.
+    """The archiving progress of one schedule. It outlives the archivers, which end when a session is lost.
 
     Attributes:
-        since_s: by trio's clock, from which time on commits are due and not archived.
-        until_s: up to which Unix time the target has all commits; None until an archiver has found that out.
+        since_s: the time on trio's clock since which commits have been waiting to be archived.
+        until_s: the Unix time up to which all commits are archived; None until an archiver has determined it.
     """
 
     since_s: float
@@ -56,12 +60,13 @@ class _Progress(Struct):
 
 
 class _Target(Struct, frozen=True, kw_only=True):
-    """A backup schedule, or the backup policy.
+    """A destination for the WAL: a backup schedule, or the cluster's backup policy.
 
     Attributes:
-        settings: those that its archiver depends on.
-        idle: why no WAL goes there; "" if it does.
-        is_running, failures: of its backups. `order` begins one, and so does the command line `command`.
+        settings: the settings that the archiver depends on. It is restarted when they change.
+        idle: the reason why no WAL is sent to this destination; "" if WAL is sent.
+        is_running, failures: whether a backup is in progress, and the number of failed backups. `order` is the cluster
+            command that starts a backup, and `command` is the equivalent CLI command line.
     """
 
     settings: Hashable
@@ -73,12 +78,13 @@ class _Target(Struct, frozen=True, kw_only=True):
 
 
 class Archiving:
-    """Lasts as long as one run of the server's container.
+    """Runs the WAL archivers of one server and reports their status, for one run of its container.
 
-    `get_problem` returns why the node has no session with the server, or why its base backups are incomplete.
+    `get_problem` returns the reason why the node has no session with the server, or why the server's base backups are
+    incomplete.
 
     Attributes:
-        archivers: by the key of their schedule.
+        archivers: the running archivers, by schedule key.
     """
 
     def __init__(
@@ -103,7 +109,10 @@ class Archiving:
         self._progress: dict[str, _Progress] = {}
         self._ordered_s: dict[str, float] = {}
         self._purposes: dict[str, Hashable] = {}
-        """By schedule: when a base backup was ordered, and for which target and data."""
+        """For each schedule, the target settings and data lineage that its entry in `_ordered_s` applies to.
+
+        `_ordered_s` holds the time when a base backup was last requested.
+        """
 
     @property
     def status(self) -> dict[str, ArchiveStatus]:
@@ -128,7 +137,7 @@ class Archiving:
         }
         if policy is not None and archives_wal(state, data.volume):
             row = get_stack_backup(state, stack)
-            # Without `failures`, because the leader repeats failed backups.
+            # # `failures` stays 0, because the leader already retries the policy's failed backups.
             targets[POLICY_ARCHIVE] = _Target(
                 settings=(policy.created_at_s, policy.access),
                 is_running=row.is_requested or row.running is not None,
@@ -138,7 +147,7 @@ class Archiving:
         return targets
 
     def _explain_idle(self, schedule: BackupSchedule) -> str:
-        """Return why no WAL goes to the target of a schedule; "" if it does."""
+        """Return the reason why no WAL is sent to a schedule's target; "" if WAL is sent."""
         state = self._fsm.state
         if schedule.spec.suspended:
             return "the schedule is suspended"
@@ -151,7 +160,7 @@ class Archiving:
         if (running := self.archivers.get(name)) is None:
             status = ArchiveStatus(problem=idle or self._get_problem())
         elif problem := self._get_problem():
-            # The WAL still goes to the target, but no restore can use it.
+            # # The WAL is still being uploaded, but no restore can use it.
             status = replace(running.status, problem=problem)
         else:
             status, progress.since_s = running.status, max(progress.since_s, running.complete_s)
@@ -163,11 +172,14 @@ class Archiving:
         return replace(status, lag_s=now_s - progress.since_s)
 
     def _select_archived(self) -> dict[str, Hashable]:
-        """Return the schedules that get the WAL, each with the settings that its archiver depends on."""
+        """Return the schedules that receive the WAL, each with the settings that its archiver depends on."""
         return {name: each.settings for name, each in self._map_schedules().items() if not each.idle}
 
     async def keep_archivers(self, server: Server, data: DataFacts, describe_data: Callable[[], DataFacts]) -> None:
-        """Run the archivers, and return when other ones are needed. They share the session, so they end with it."""
+        """Run an archiver for each active schedule, and return when the schedules or the data change.
+
+        The archivers share the session with the server, so they all stop if it is lost.
+        """
         wanted = self._select_archived()
         await server.drop_slots(archiver.SLOTS, kept=[archiver.name_slot(name) for name in wanted])
         try:
@@ -209,7 +221,7 @@ class Archiving:
         schedules, now_s = self._map_schedules(), trio.current_time()
         if name not in schedules or any(each.is_running for each in schedules.values()):
             return
-        # Each backup pushes an older one out, so only failures are repeated.
+        # # Each new backup expires an older one, so request another only after a failure.
         is_due = name not in self._ordered_s or (schedules[name].failures and now_s - self._ordered_s[name] > _AGAIN_S)
         if is_due and (await try_command(self._proposer, schedules[name].order)).is_accepted:
             self._ordered_s[name] = now_s
@@ -230,7 +242,7 @@ class Archiving:
         await self._match_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
     async def keep_alerts(self) -> None:
-        """Run until cancelled, with or without a session."""
+        """Keep the late-archive alert and record up to date until cancelled, even without a server session."""
         while True:
             await trio.sleep(2.0)
             if self._app in self._fsm.state.databases:
@@ -264,7 +276,10 @@ class Archiving:
         return "it does not respond, or is too slow for the WAL"
 
     async def _record_late_archives(self, status: dict[str, ArchiveStatus]) -> None:
-        """Tell the cluster how far late archives reach. It needs that for its advice when this node is lost."""
+        """Record in the cluster state up to which time each late archive is complete.
+
+        The cluster needs this to give recovery advice if this node is lost.
+        """
         state = self._fsm.state
         if state.feature_level < RECOVERY_ADVICE or (database := state.databases.get(self._app)) is None:
             return
@@ -278,7 +293,7 @@ class Archiving:
             await try_command(self._proposer, ReportArchives(self._app, late))
 
     async def _match_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
-        """Raise the database's alert of a kind, or resolve it if `message` is empty."""
+        """Raise the database's alert of the given kind, or resolve it if `message` is empty."""
         problem = Problem(severity, f"app/{self._app}", message) if message else None
         for command in list(match_alert(self._fsm.state, kind, self._app, problem, clock.now_s())):
             await try_command(self._proposer, command)

@@ -1,13 +1,14 @@
-"""The names of the objects in an archive of WAL, and which times they can restore. Pure.
+"""Names the objects in a PostgreSQL WAL archive, and computes which points in time they can restore.
 
-The objects are in the folder ``wal`` beside the schedule's backups. Their names begin with their history:
+This module does no I/O. The objects are in the folder ``wal``, next to the backups of the backup schedule. Each name
+starts with the object's `History`, which identifies one unbroken lineage of the database:
 
-    HISTORY.wal.TIMELINE.START.END.UNTIL      a `Chunk`
-    HISTORY.fork.TIMELINE.PARENT.BEGIN.START  a `Fork`
-    HISTORY.base.TIMELINE.START.END.AT.NUMBER a `Base`
-    NAME.damaged                              a `Damage`, which marks the object NAME
+    HISTORY.wal.TIMELINE.START.END.UNTIL      a `Chunk`: a range of WAL
+    HISTORY.fork.TIMELINE.PARENT.BEGIN.START  a `Fork`: the start of a timeline
+    HISTORY.base.TIMELINE.START.END.AT.NUMBER a `Base`: describes a base backup
+    NAME.damaged                              a `Damage`: marks the object NAME as damaged
 
-Positions are hexadecimal, and times are Unix milliseconds. Later versions must read these names, too.
+WAL positions are hexadecimal, and times are Unix milliseconds. Future versions must still be able to read these names.
 """
 
 from __future__ import annotations
@@ -30,12 +31,13 @@ _DAMAGED = ".damaged"
 
 
 class History(Struct, frozen=True, order=True):
-    """One unbroken past of a database, in which no position of a timeline ever has other contents.
+    """One unbroken lineage of a database, in which the WAL at a given timeline and position never changes.
 
     Attributes:
-        owner, line: as in the names of backups. A restore, a rollback and an undo each begin a new line.
-        system: as in `Facts`.
-        key: tells the passphrase from others; "" if the objects are not encrypted.
+        owner, line: the IDs of the schedule and of the data's lineage, as in backup names. A restore, a rollback and an
+            undo each start a new line.
+        system: the PostgreSQL system identifier, as in `Facts`.
+        key: a fingerprint of the passphrase; "" if the objects are not encrypted.
     """
 
     owner: str
@@ -45,7 +47,7 @@ class History(Struct, frozen=True, order=True):
 
     @property
     def id(self) -> str:
-        """The name for users. It is the same in all schedules, and with all passphrases."""
+        """The ID that is shown to users. It does not depend on the schedule or the passphrase."""
         return hashlib.sha256(f"{self.line} {self.system}".encode()).hexdigest()[:8]
 
     def name(self, kind: str, *fields: str) -> str:
@@ -54,10 +56,11 @@ class History(Struct, frozen=True, order=True):
 
 
 class Chunk(Struct, frozen=True, order=True):
-    """The bytes from `start` to `end` in the files of a timeline.
+    """An archived range of WAL: the bytes from position `start` to `end` of a timeline.
 
     Attributes:
-        until_ms: the WAL up to `end` has all commits up to this time, and a later one. 0 if that is not known.
+        until_ms: a Unix time such that the WAL up to `end` contains all commits up to that time, and at least one later
+            commit; 0 if unknown.
     """
 
     history: History
@@ -72,7 +75,10 @@ class Chunk(Struct, frozen=True, order=True):
 
 
 class Fork(Struct, frozen=True):
-    """The beginning of a timeline. Its files have the WAL from `start` on, the beginning of its first segment."""
+    """An archive object that records where a timeline branches off from its parent.
+
+    `start` is the beginning of the timeline's first segment. From there on, the WAL is in this timeline's files.
+    """
 
     history: History
     timeline: Timeline
@@ -85,12 +91,12 @@ class Fork(Struct, frozen=True):
 
 
 class Base(Struct, frozen=True):
-    """A backup that WAL can be replayed on. The object has its `BaseFacts`.
+    """An archive object for a base backup, on top of which WAL can be replayed. It contains `BaseFacts`.
 
     Attributes:
-        start: the beginning of the first segment that a restore needs.
-        end, at_ms: the backup has no WAL beyond this position, and no commit after this time.
-        number: that of the backup.
+        start: the start of the first WAL segment that a restore needs.
+        end, at_ms: upper bounds: the backup has no WAL beyond this position, and no commit after this time.
+        number: the backup's sequence number.
     """
 
     history: History
@@ -107,11 +113,7 @@ class Base(Struct, frozen=True):
 
 
 class BaseFacts(Struct, frozen=True, kw_only=True):
-    """What a restore must know of the server that a base backup is from. See `DataFacts`.
-
-    Attributes:
-        cluster, node, size_bytes: where the server ran, and the size of its databases. Version 0.5 did not store them.
-    """
+    """The details that a restore needs about the server that a base backup came from. See `DataFacts`."""
 
     major: int
     image: str
@@ -127,9 +129,10 @@ Entry = Chunk | Fork | Base
 
 
 class Damage(Struct, frozen=True):
-    """Marks an entry that a verification could not read. For a base, that may also be its backup.
+    """A marker for an archive entry that verification could not read.
 
-    The entry stays in the target, and counts again once it can be read. A chunk without bytes stands for a known gap.
+    For a `Base`, the unreadable part may also be its backup. The entry stays in the target, and is used again once it
+    is readable. A marker for a zero-length chunk represents a known gap.
     """
 
     entry: Entry
@@ -144,7 +147,7 @@ def _encode(*numbers: int) -> list[str]:
 
 
 def parse_entry(name: str) -> Entry | None:
-    """Return what an object is; None if it is none of the archive's."""
+    """Parse an object name into an archive entry; None if the name does not belong to the archive."""
     if (match := _NAME.fullmatch(name)) is None:
         return None
     history, fields = History(*match.group(1, 2, 3, 4)), match[6][1:].split(".")
@@ -163,11 +166,12 @@ def parse_damage(name: str) -> Damage | None:
 
 
 class Chain(Struct, frozen=True):
-    """A base backup, and the WAL that follows it without a gap.
+    """A base backup and the gap-free WAL that follows it.
 
     Attributes:
-        chunks: in the order of their replay, each with the last time that the chain restores up to there.
-        until_ms: the last time that it can restore; 0 if there is none yet.
+        chunks: the WAL chunks in replay order, each with the latest time that can be restored by replaying up to that
+            chunk.
+        until_ms: the latest time that the chain can restore; 0 if there is none yet.
         end: the timeline and the position at which the WAL ends.
     """
 
@@ -179,20 +183,23 @@ class Chain(Struct, frozen=True):
 
     @property
     def seconds(self) -> tuple[int, int]:
-        """The first and the last Unix second that it restores. The last one has all commits that the archive has."""
+        """The first and last Unix second that the chain can restore.
+
+        Restoring to the last second includes all archived commits.
+        """
         return math.ceil(self.base.at_ms / 1000), math.ceil(self.until_ms / 1000)
 
     def cut(self, at_s: float) -> list[Chunk]:
-        """Return the chunks that have the commits up to a Unix time."""
+        """Return the chunks that are needed to replay all commits up to the Unix time `at_s`."""
         enough = (i for i, (_, until_ms) in enumerate(self.chunks) if until_ms >= at_s * 1000)
         return [chunk for chunk, _ in self.chunks[: next(enough, len(self.chunks)) + 1]]
 
 
 class Catalog:
-    """The objects of an archive, with the backups of its schedule.
+    """An in-memory index of the objects in a WAL archive and of its schedule's backups.
 
     Attributes:
-        damaged: the entries with a `Damage`. No chain uses them, and they are not `in` the catalog.
+        damaged: the entries that have a `Damage` marker. No chain uses them, and they are not `in` the catalog.
     """
 
     def __init__(self, entries: Iterable[Entry], backups: Iterable[BackupName], damaged: Iterable[Entry] = ()) -> None:
@@ -208,11 +215,11 @@ class Catalog:
         self._backups |= {(each.owner, each.line, each.number): each.text for each in backups if not each.dump}
 
     def find_backup(self, base: Base) -> str | None:
-        """Return the name of a base's backup; None if that no longer exists."""
+        """Return the name of the backup that `base` describes; None if the backup no longer exists."""
         return self._backups.get((base.history.owner, base.history.line, base.number))
 
     def adopt(self, entries: Iterable[Entry], source: Catalog) -> None:
-        """Add entries that `source` has got since this catalog was listed, with their backups."""
+        """Add `entries` that were written to `source` after this catalog was listed, with their backups."""
         for entry in entries:
             self.add(entry)
             self.damaged.discard(entry)
@@ -236,7 +243,7 @@ class Catalog:
         return list(self._entries.get(history, ()))
 
     def map_bases(self, history: History) -> dict[Base, str]:
-        """Return the bases whose backups still exist, oldest first, with the names of these."""
+        """Map each base whose backup still exists to the name of that backup, oldest first."""
         bases = sorted((each for each in self.list_entries(history) if isinstance(each, Base)), key=lambda b: b.number)
         names = {base: self.find_backup(base) for base in bases}
         return {base: name for base, name in names.items() if name is not None}
@@ -250,7 +257,7 @@ class Catalog:
         return ends
 
     def list_forks(self, history: History, timeline: int) -> list[Timeline]:
-        """Return the timeline and its ancestors, oldest first, as far as they have parents."""
+        """Return `timeline` and its ancestors, oldest first, omitting the root timeline, which has no fork."""
         forks = {each.timeline.number: each.timeline for each in self.list_entries(history) if isinstance(each, Fork)}
         found: list[Timeline] = []
         while (fork := forks.pop(timeline, None)) is not None:
@@ -271,21 +278,24 @@ class Catalog:
                 yield chain
 
     def list_chains(self, history: History) -> list[Chain]:
-        """Return a chain for each stretch of the history without a gap, oldest first."""
+        """Return one chain for each gap-free period of the history, oldest first."""
         return list(self._iterate_chains(history, self.map_bases(history), skips=True))
 
     def iterate_chains_to(self, history: History, at_s: float | None) -> Iterator[Chain]:
-        """Yield the chain of each base that restores a Unix time, newest base first. With None, any time."""
+        """Yield every chain that can restore the Unix time `at_s`, newest base backup first.
+
+        If `at_s` is None, yield every chain that can restore some point in time.
+        """
         bases = [base for base in reversed(self.map_bases(history)) if at_s is None or base.at_ms <= at_s * 1000]
         chains = self._iterate_chains(history, bases, skips=False)
         return (chain for chain in chains if chain.until_ms and (at_s is None or at_s <= chain.seconds[1]))
 
     def find_chain(self, history: History, at_s: float) -> Chain | None:
-        """Return the chain with the newest base that restores a Unix time."""
+        """Return the chain with the newest base backup that can restore the Unix time `at_s`, or None."""
         return next(self.iterate_chains_to(history, at_s), None)
 
     def _make_need_test(self, history: History, *, is_present: bool) -> Callable[[Entry], bool]:
-        # A base that is marked as damaged keeps its WAL, since its backup may be repaired.
+        # # Keep the WAL of a base that is marked as damaged, because its backup may be repaired.
         entries = (*self.list_entries(history), *(each for each in list(self.damaged) if each.history == history))
         bases = {each for each in entries if isinstance(each, Base) and self.find_backup(each)}
         first = min((base.start for base in bases), default=0 if is_present else math.inf)
@@ -293,18 +303,21 @@ class Catalog:
         def is_needed(entry: Entry) -> bool:
             if isinstance(entry, Base):
                 return self.find_backup(entry) is not None
-            # The mark of a gap has no bytes, and may be right at the beginning of a base.
+            # # A gap marker is a zero-length chunk, and may lie exactly at the start of a base.
             return max(entry.end, entry.start + 1) > first if isinstance(entry, Chunk) else first < math.inf
 
         return is_needed
 
     def list_lost(self, present: History, known: Iterable[Entry]) -> list[Entry]:
-        """Return those of the `known` entries that a backup still needs, and that are missing or damaged."""
+        """Return the entries in `known` that a backup still needs, but that are missing or damaged."""
         is_needed = self._make_need_test(present, is_present=True)
         return [entry for entry in known if entry not in self and is_needed(entry)]
 
     def list_expired(self, present: History) -> list[Entry | Damage]:
-        """Return the objects of this schedule that no backup needs any more. Those of other schedules never expire."""
+        """Return this schedule's objects that no backup needs any more.
+
+        Objects that belong to other schedules never expire.
+        """
         expired: list[Entry | Damage] = []
         damaged = list(self.damaged)
         for history in sorted({*self.histories, *(each.history for each in damaged)}):
@@ -317,7 +330,10 @@ class Catalog:
 
 
 def _follow(base: Base, backup: str, chunks: Mapping[int, list[Chunk]], children: Mapping[int, Fork]) -> Chain | None:
-    """Return the chain of a base; None if it has WAL that a failover has left behind."""
+    """Build the chain that starts at `base`, by following its WAL across timeline forks.
+
+    Returns None if the base backup contains WAL that a failover has abandoned.
+    """
     timeline, position, taken, until_ms = base.timeline, base.start, [], 0
     if timeline in children and children[timeline].timeline.begin < base.end:
         return None
@@ -328,7 +344,7 @@ def _follow(base: Base, backup: str, chunks: Mapping[int, list[Chunk]], children
             if chunk.start > position or position >= limit:
                 break
             if chunk.end > position:
-                # Beyond the fork, a lost writer may have archived commits that were never acknowledged.
+                # # Beyond the fork, the failed primary may have archived commits that were never acknowledged.
                 position, until_ms = chunk.end, max(until_ms, chunk.until_ms if chunk.end <= limit else 0)
                 taken.append((chunk, until_ms))
         if fork is None or position < limit:

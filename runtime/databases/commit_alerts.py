@@ -1,4 +1,8 @@
-"""The alerts about the commits of one running server: that they are blocked, unconfirmed, or soon may be."""
+"""Alerts about the commits of one running PostgreSQL server.
+
+An alert is raised when commits are blocked waiting for a standby, when no synchronous standby confirms them, or when
+either may happen soon.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,11 @@ from runtime.databases.confirmation import RecordDeps, must_wait
 from runtime.databases.services import ServerStatus
 
 BLOCKED_S = 8.0
-"""How long a commit may wait before the alert. Giving up a lost receiver takes less."""
+"""How long a commit may be blocked before an alert. Dropping an unreachable standby takes less time."""
 UNCONFIRMED_S = 15.0
-"""How long commits may be unconfirmed before the alert. A move or a restart takes less."""
+"""How long commits may lack a synchronous standby before an alert. A move or restart takes less time."""
 STARTING_S = 120.0
-"""The same for a server that is not seen to accept clients, or that makes its first database."""
+"""Replaces `UNCONFIRMED_S` while the server is not yet accepting clients, or is initializing its data."""
 _HELP = "(`hivemind help postgres`)"
 
 
@@ -32,7 +36,10 @@ class CommitAlerts:
         self._confirmed_s = trio.current_time()
 
     async def match_commits(self, status: ServerStatus, *, is_serving: bool, blocked_s: float) -> None:
-        """Raise or resolve `commits-unconfirmed`. `blocked_s`: for how long the oldest waiting commit has waited."""
+        """Raise or resolve the `commits-unconfirmed` alert.
+
+        `blocked_s` is how long the oldest blocked commit has been waiting.
+        """
         state, kind = self._deps.get_state(), AlertKind.COMMITS_UNCONFIRMED
         if (database := state.databases.get(self._app)) is None:
             return
@@ -64,8 +71,8 @@ class CommitAlerts:
         await self._match(AlertKind.COMMITS_UNCONFIRMED, severity, message)
 
     async def match_risk(self, risk: str) -> None:
-        """Raise `database-at-risk`, or resolve it if `risk` is empty."""
-        # Older nodes would keep the alert when its app is deleted.
+        """Raise the `database-at-risk` alert, or resolve it if `risk` is empty."""
+        # # Nodes that run an older version would not remove this alert when its app is deleted.
         if self._deps.get_state().feature_level < OBSERVED_DATABASES:
             return
         await self._match(AlertKind.DATABASE_AT_RISK, Severity.WARNING, risk and f"database {short(self._app)}: {risk}")
@@ -75,7 +82,7 @@ class CommitAlerts:
         problem = Problem(severity, f"app/{self._app}", f"{message} {_HELP}") if message else None
         raised = deps.get_state().alerts.get(kind.id_of(self._app))
         if problem and raised and raised.severity is Severity.CRITICAL and severity is not Severity.CRITICAL:
-            # Whoever was paged for blocked commits must hear that they go on.
+            # # Resolve the critical alert first, so that whoever was paged learns that commits are no longer blocked.
             await try_command(deps.proposer, ResolveAlert(raised.id))
         for command in list(match_alert(deps.get_state(), kind, self._app, problem, clock.now_s())):
             await try_command(deps.proposer, command)

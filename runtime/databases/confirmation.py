@@ -1,11 +1,15 @@
-"""Keeps a mirror confirming the commits of a server, and the cluster's record of that true.
+"""Synchronous replication for PostgreSQL: maintain a standby and keep the cluster's record of it accurate.
 
-The order of the steps is that of Patroni's synchronous mode:
+A mirror (a node with a replica of the database's volume) gets the files in periodic sync rounds, so on its own it would
+lose the latest commits in a failover. One mirror therefore runs a WAL receiver, which acts as the synchronous standby.
+The cluster state records this WAL stream. The invariant is that while a stream is recorded as confirmed, its mirror has
+every acknowledged commit.
 
-    open a stream → its receiver catches up → commits wait for it → a round with all earlier commits → confirm it
-    end the stream in the log → only then do commits stop waiting for it
+The steps are ordered as in Patroni's synchronous mode. To add a standby: open a stream, let its receiver catch up, make
+commits wait for the receiver, deliver a sync round with all earlier commits, and then confirm the stream. To remove a
+standby: end the stream in the Raft log, and only then stop commits from waiting for it.
 
-The daemons are not on the way of a commit, so commits go on while either of them restarts.
+The daemons are not on the commit path, so commits continue while the daemon on either node restarts.
 """
 
 from __future__ import annotations
@@ -41,17 +45,19 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 STALL_S = 5.0
-"""How long commits wait for a receiver that makes no progress, before it is given up."""
+"""How long commits wait for a WAL receiver that makes no progress before its stream is abandoned."""
 NOBODY = f"{PREFIX}nobody"
-"""The name of no receiver. Commits that wait for it go on once a real one is named."""
+"""A standby name that matches no receiver. Commits that wait for it resume once a real receiver is named."""
 _START_S = 40.0
-"""How long a receiver may take to begin, unless commits wait for it that could go on without it."""
+"""How long a receiver may take to start. `STALL_S` applies instead if the receiver blocks commits that could otherwise
+proceed.
+"""
 _TICK_S, _QUICK_TICK_S = 1.0, 0.2
 _FRESH_S = 30.0
-"""The age up to which a mirror's round shows that it can keep up."""
+"""The maximum age of a mirror's last sync round for the mirror to count as keeping up."""
 _WAKE_S = 1.5
 _APPLY_S = 60.0
-"""For how long after such a commit sessions with `remote_apply` are looked for more often, and reported."""
+"""How long after a `remote_apply` commit the server is polled faster for such commits, and a warning is shown."""
 _TRIM_BYTES = 16 << 20
 _MOST_UNTRIMMED_BYTES = MOST_KEPT_MIB << 20
 _FIRST_PAUSE_S, _LAST_PAUSE_S = 2.0, 60.0
@@ -74,7 +80,7 @@ class Delivered(Protocol):
 
 
 class RoundLink(Protocol):
-    """What this module needs of `runtime.volumes.mirrors.sender.Link`."""
+    """The subset of `runtime.volumes.mirrors.sender.Link`, the sender of sync rounds, that this module needs."""
 
     @property
     def problem(self) -> str: ...
@@ -84,7 +90,11 @@ class RoundLink(Protocol):
 
 
 class RecordDeps(Struct, frozen=True, kw_only=True):
-    """What reaches the cluster. `is_unfenced`: whether an admin lets this node's writers serve without a leader."""
+    """The dependencies for reading and updating the cluster's record of a WAL stream.
+
+    Attributes:
+        is_unfenced: returns whether an admin has allowed this node's volume writers to serve without a Raft leader.
+    """
 
     node_id: str
     get_state: Callable[[], State]
@@ -93,13 +103,14 @@ class RecordDeps(Struct, frozen=True, kw_only=True):
 
 
 class ConfirmationDeps(RecordDeps, frozen=True, kw_only=True):
-    """What also reaches the mirrors.
+    """The dependencies of `Confirmation`: access to the cluster state and to the mirror nodes.
 
     Attributes:
-        find_link: `(group id, epoch, node id)` → the link that sends the rounds, if this node has one.
-        receive: `(stream, password, resumes)` → returns when the receiver has logged in. Raises VolumeError.
-        trim: `(stream, position)`, as `TrimRequest`. Raises VolumeError.
-        obstacle: why no copy is to confirm the commits, whatever the server says.
+        find_link: `(group id, epoch, node id)` → the link that sends sync rounds to that mirror, if this node has one.
+        receive: `(stream, password, resumes)` → starts the WAL receiver and returns once it has logged in. Raises
+            VolumeError.
+        trim: `(stream, position)` → lets the mirror delete old WAL; see `TrimRequest`. Raises VolumeError.
+        obstacle: if not empty, a reason to use no synchronous standby, regardless of what the server reports.
     """
 
     find_link: Callable[[str, int, str], RoundLink | None]
@@ -109,7 +120,7 @@ class ConfirmationDeps(RecordDeps, frozen=True, kw_only=True):
 
 
 class _GivenUp(Exception):
-    """The stream cannot go on; the text says why."""
+    """The WAL stream must be abandoned. The message gives the reason."""
 
 
 def name_standby(stream_id: str) -> str:
@@ -117,7 +128,7 @@ def name_standby(stream_id: str) -> str:
 
 
 def must_wait(state: State, app: str) -> bool:
-    """Return whether the commits of a database are to wait while no mirror confirms them."""
+    """Return whether a database's commits must block while it has no synchronous standby."""
     row, database = state.apps.get(app), state.databases.get(app)
     if row is None or database is None or database.data is None:
         return False
@@ -125,24 +136,26 @@ def must_wait(state: State, app: str) -> bool:
 
 
 def needs_no_record(deps: RecordDeps, app: str, attempt: Attempt) -> bool:
-    """Return whether commits may go on alone although the attempt to end their stream has failed.
+    """Return whether commits may proceed without a standby although ending their stream in Raft failed.
 
-    They may if no copy takes over on the strength of the record, or if an admin answers for that.
+    They may if no mirror would be promoted based on the stale record, or if an admin has accepted that risk.
     """
     state = deps.get_state()
     database = state.databases.get(app)
     group = None if database is None else find_data_group(state, database)
     if attempt.is_refused and group is None:
-        # As for restored data, whose files name the receiver of another cluster.
+        # This happens with restored data, whose configuration files name a receiver of another cluster.
         return True
     return (group is not None and group.fence == "off") or deps.is_unfenced()
 
 
 class Confirmation:
-    """Lasts as long as one session with the server of the database `app`, whose row has its data.
+    """The controller that maintains the synchronous standby of the database `app`.
+
+    An instance lives as long as one SQL session with the server. The database's row must already describe its data.
 
     Attributes:
-        status: without `archives`.
+        status: the current replication status, with `archives` left unset.
     """
 
     def __init__(self, app: str, server: Commits, deps: ConfirmationDeps) -> None:
@@ -152,13 +165,13 @@ class Confirmation:
         self._server = server
         self._deps = deps
         self._ended = ""
-        """The id of the last stream that was given up, which the state may still have."""
+        """The id of the last abandoned stream, which may still be in the cluster state."""
         self._failure = ""
         self._pauses: dict[str, Backoff] = {}
         self._again_at_s: dict[str, float] = {}
         self._has_slots = True
         self._may_have_record = True
-        """Whether the cluster may have a stream, or may yet get one by a command that is on its way."""
+        """Whether the cluster may have a stream recorded, or may still get one from a command in flight."""
         self._required: str | None = None
         self._is_confirming = False
         self._last: Progress | None = None
@@ -167,7 +180,7 @@ class Confirmation:
 
     @property
     def risk(self) -> str:
-        """What slows the commits, or may soon; "" if nothing is known to."""
+        """A warning about something that slows commits or may soon do so, or "" if there is none."""
         if self._last is not None and self._last.reload_error:
             return f"{_describe_reload_error(self._last)}. It may not start again, and its standby cannot be replaced"
         if trio.current_time() - self._applied_s < _APPLY_S:
@@ -191,7 +204,7 @@ class Confirmation:
         return self._last
 
     async def _require(self, standby: str, seen: Progress) -> None:
-        # While the server ignores its files, writing them again changes nothing.
+        # While a configuration error makes the server ignore its files, rewriting them has no effect.
         if not seen.reload_error or standby != self._required:
             await self._server.require(standby)
             self._required = standby
@@ -204,7 +217,7 @@ class Confirmation:
         task = find_server_task(state, state.databases[self._app])
         if task is not None and stream.task_id not in ("", task.id):
             return None
-        # After a failover, the former server runs on for a moment. Its WAL must not get into its successor's stream.
+        # After a failover, the old primary keeps running briefly. Its WAL must not enter the new primary's stream.
         return stream if state.volume_groups[stream.group].writer == self._deps.node_id else None
 
     def _waits(self) -> bool:
@@ -213,7 +226,7 @@ class Confirmation:
     # -- without a stream
 
     async def _move_on(self) -> None:
-        """End the recorded stream, open one to a mirror if there is a fit one, and let commits follow."""
+        """End the recorded stream, open a new one if a mirror is eligible, and update whether commits wait."""
         before, seen, state = self._last, await self._observe(NOBODY), self._deps.get_state()
         if (database := state.databases.get(self._app)) is None:
             return
@@ -222,7 +235,8 @@ class Confirmation:
         wanted = NOBODY if self._waits() and not seen.obstacle else ""
         is_ours = seen.standby.startswith(PREFIX) or not seen.standby
         self._note(seen, self._failure if lack == "paused" else lack or "a synchronous standby is starting")
-        # An earlier ConfirmWalStream may still be on its way, so the state alone does not allow commits to go on.
+        # An earlier ConfirmWalStream may still be in flight, so the local state alone cannot justify unblocking
+        # commits.
         if node_id or database.stream is not None or (self._may_have_record and seen.standby not in ("", wanted)):
             attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
             self._may_have_record = bool(node_id) or not attempt.is_accepted
@@ -240,7 +254,11 @@ class Confirmation:
             self._has_slots = False
 
     def _choose_mirror(self, but: str = "") -> tuple[str, str]:
-        """Return the node for a new stream, or else why there is none; "paused" if it has just failed."""
+        """Choose the mirror for a new stream, excluding the node `but`.
+
+        Returns `(node id, "")`, or `("", reason)` if no mirror is eligible. The reason is "paused" for a mirror that is
+        in backoff after a recent failure.
+        """
         state, now_s = self._deps.get_state(), trio.current_time()
         group = find_data_group(state, state.databases[self._app]) if self._app in state.databases else None
         if group is None or not group.mirrors:
@@ -284,7 +302,7 @@ class Confirmation:
     # -- with a stream
 
     async def _follow(self, stream: WalStream) -> None:
-        """Return when the stream has ended, or must be ended."""
+        """Supervise a WAL stream until it has ended or must be abandoned."""
         self._has_slots, self._may_have_record, began_s = True, True, trio.current_time()
         try:
             async with trio.open_nursery() as nursery:
@@ -341,7 +359,10 @@ class Confirmation:
             await trio.sleep(_TICK_S if is_calm else _QUICK_TICK_S)
 
     async def _acknowledge_stored(self, stored: Waiters, before: Progress, seen: Progress) -> None:
-        """End the wait of commits that the receiver has stored. With `remote_apply`, they wait for a replay in vain."""
+        """Unblock the commits whose WAL the receiver has flushed.
+
+        With `remote_apply`, they would wait forever, because the receiver never replays WAL.
+        """
         flushed = seen.receiver.flushed if seen.receiver is not None and seen.receiver.is_synchronous else -1
         covered = {key for each in (before, seen) if flushed >= each.position for key in each.waiters}
         stored.note(key for key in seen.waiters if key in covered or key in stored)
@@ -363,11 +384,14 @@ class Confirmation:
         return "" if seen.receiver and seen.receiver.is_synchronous else "a synchronous standby is starting"
 
     def _is_awaited(self, stream: WalStream) -> bool:
-        """Whether commits wait for a node that is down in any case. It then stays the one that may take over."""
+        """Return whether the stream's node is down and commits would block even without this stream.
+
+        In that case the stream is kept, so that the node remains eligible for failover.
+        """
         return is_away(self._deps.get_state(), stream.node_id) and self._is_last_resort(stream)
 
     def _is_last_resort(self, stream: WalStream) -> bool:
-        """Whether commits would go on waiting without this stream."""
+        """Return whether commits would stay blocked without this stream, because no other mirror can replace it."""
         return self._waits() and not self._choose_mirror(but=stream.node_id)[0]
 
     async def _confirm(self, stream: WalStream) -> None:
@@ -381,7 +405,7 @@ class Confirmation:
         self._is_confirming = False
 
     async def _deliver_round(self, stream: WalStream) -> None:
-        """Return when the mirror has a round with all commits up to now."""
+        """Wait until the mirror has received a sync round that includes all commits so far."""
         find_link = partial(self._deps.find_link, stream.group, stream.epoch, stream.node_id)
         is_delivered = trio.Event()
 
@@ -400,7 +424,10 @@ class Confirmation:
                 nursery.cancel_scope.cancel()
 
     async def _trim(self, stream: WalStream, positions: deque[tuple[float, int]]) -> None:
-        """Let the mirror delete the WAL that its copy has, too. `positions` has the times at which they were passed."""
+        """Periodically let the mirror delete received WAL that its volume replica already contains.
+
+        `positions` holds pairs of a time and the WAL position that the server had reached by then.
+        """
         while True:
             await trio.sleep(_TICK_S)
             link = self._deps.find_link(stream.group, stream.epoch, stream.node_id)
@@ -421,7 +448,7 @@ def _describe_reload_error(seen: Progress) -> str:
 
 
 def _has_moved(before: Progress | None, seen: Progress, farthest: int) -> bool:
-    """Return whether the receiver has answered since `before`, and has caught up or got beyond `farthest`."""
+    """Return whether the receiver has replied since `before`, and has caught up or flushed past `farthest`."""
     if seen.receiver is None or before is None:
         return False
     has_replied = before.receiver is None or seen.receiver.replied != before.receiver.replied

@@ -1,11 +1,12 @@
-"""Converts the data of a database for another major version, in a new copy of its volume.
+"""Convert PostgreSQL data to a newer major version by dump and restore, in a new copy of its volume.
 
-`pg_upgrade` needs the programs of both versions in one file system, and an image has only one. So the old image serves
-a snapshot of the volume, and the new one loads a dump of it. That also builds all indexes with the collations of the
-new image.
+`pg_upgrade` needs the binaries of both versions in one file system, and an image has only one version. So the old image
+serves a snapshot of the volume, and the new image loads a dump of it. This also rebuilds all indexes with the
+collations of the new image.
 
-The service is first started with the new image on an empty cluster. That shows whether it accepts its arguments and
-files. The load then runs in the same container, in a second server with the same configuration, but without workers.
+The service is first started with the new image on an empty PostgreSQL cluster, to check that the new version accepts
+its arguments and files. The load then runs in the same container, in a second server with the same configuration but
+without workers.
 """
 
 from __future__ import annotations
@@ -38,14 +39,14 @@ _LONGEST_LOSS = 1000
 
 
 class Layout(Struct, frozen=True):
-    """Where the volume is mounted for the new image, or "" as before, and where the data is in it."""
+    """The volume's mount path for the new image ("" if unchanged), and the data directory within the volume."""
 
     mount_path: str
     directory: str
 
 
 def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> Layout:
-    """Return how the volume gets the path `data_directory` of the container. Raises DatabaseFailed."""
+    """Choose a volume mount that contains the container path `data_directory`. Raises DatabaseFailed."""
     place = locate_in_volume(spec, data_directory or "/")
     if place is not None and place[0] == volume:
         return Layout("", place[1])
@@ -63,10 +64,10 @@ def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> Layout:
 
 
 class Conversion(Struct, frozen=True, kw_only=True):
-    """What to convert.
+    """A request to convert a database's data to another major version.
 
     Attributes:
-        is_trial: whether the service still runs, and the result is discarded.
+        is_trial: whether this is a dry run, in which the service keeps running and the result is discarded.
         has_rows: False to load only the schemas.
     """
 
@@ -78,11 +79,11 @@ class Conversion(Struct, frozen=True, kw_only=True):
 
 
 class Converted(Struct, frozen=True, kw_only=True):
-    """A copy with converted data.
+    """The result of a conversion: a volume copy that holds the converted data.
 
     Attributes:
-        warnings: what was not carried over, and what could not be checked.
-        control_digest: as in `FirstStart`.
+        warnings: descriptions of anything that was not migrated or could not be checked.
+        control_digest: the digest of the copy's `pg_control` file; see `FirstStart`.
     """
 
     engine_name: str
@@ -97,7 +98,10 @@ def read_losses_query() -> str:
 
 
 def parse_losses(output: str) -> list[str]:
-    """Return the lines of `list_losses`, which users have named, as printable text of a bounded size."""
+    """Parse the output of the `list_losses` step into warnings about objects that the upgrade will lose.
+
+    The lines contain user-chosen names, so they are made printable and limited in length and number.
+    """
     lines = [
         "".join(c if c.isprintable() else " " for c in line[:_LONGEST_LOSS]) for line in output.split("\n") if line
     ]
@@ -106,7 +110,7 @@ def parse_losses(output: str) -> list[str]:
 
 
 class Converter:
-    """All methods raise VolumeError."""
+    """Runs major-version conversions in helper containers. All methods raise VolumeError."""
 
     def __init__(self, data: VolumeData, workbench: Workbench, rehearsals: Rehearsals) -> None:
         self._data = data
@@ -114,7 +118,10 @@ class Converter:
         self._rehearsals = rehearsals
 
     async def convert(self, job: Conversion) -> Converted:
-        """Return a copy that the caller must have the cluster record. That of a trial is already removed."""
+        """Convert the data into a new volume copy, which the caller must then record in the cluster state.
+
+        In a dry run, the copy has already been removed when this returns.
+        """
         spec, data, name = job.spec, job.data, job.data.volume
         new_spec = apply_server_image(spec, name, job.to)
         variables = {"DATA": locate(data.directory), "PRELOADED": data.preloaded, "SUPERUSER": data.superuser}
@@ -163,7 +170,10 @@ class Converter:
     async def _load_as_service(
         self, job: Conversion, spec: AppSpec, engine_name: str, new: Bench, variables: dict[str, str]
     ) -> str:
-        """Return the owner of the loaded data. Raises StartFailed before anything is loaded."""
+        """Load the dump inside the service's own container, and return the user that owns the loaded data.
+
+        If the service does not start, raises StartFailed before anything is loaded.
+        """
         async with (
             self._rehearsals.prepare(spec, job.data.volume, engine_name) as service,
             self._rehearsals.start(service, new, variables["NEW"], **variables) as bench,
@@ -173,7 +183,11 @@ class Converter:
         return owner
 
     async def _excuse(self, job: Conversion, failure: StartFailed) -> str:
-        """Return a warning if the present image cannot start in a rehearsal either. Otherwise raise DatabaseFailed."""
+        """Handle a failed test start of the new image.
+
+        Returns a warning if the current image also fails to start in isolation, since the test then proves nothing.
+        Otherwise raises DatabaseFailed.
+        """
         if failure.is_bad_configuration or await self._can_rehearse(job):
             advice = "Change the service so that both versions accept it, and deploy that first"
             raise DatabaseFailed(f"the service does not start with {job.to.image}: {failure}. {advice}") from failure
@@ -198,7 +212,10 @@ class Converter:
 
 
 async def _hand_to_server(bench: Bench, target: str) -> str:
-    """Give the cluster for the load to the user that the entrypoint has given `target` to, and return that user."""
+    """Chown the PostgreSQL cluster used for the load to the owner of `target`, and return that user.
+
+    The image's entrypoint has chosen the owner of `target`.
+    """
     owner = (await bench.run("print_owner", ROOT, DATA=target)).strip()
     await bench.run("hand_over", ROOT, NEW=target, OWNER=owner)
     return owner

@@ -1,7 +1,9 @@
-"""Withdraws the protection of a server that accepts clients while `Confirmation` cannot run for it.
+"""Turn off synchronous replication for a PostgreSQL server that the daemon cannot supervise.
 
-Nothing then checks its settings, or reconnects its receiver. The order is that of `confirmation`: first the cluster
-forgets the confirmation, and only then do commits stop waiting. Neither step needs a login.
+This applies when the server accepts clients but `Confirmation`, the standby controller, cannot run for it. Nothing then
+checks the server's settings or reconnects its WAL receiver. The order is the same as in that controller: first the
+cluster removes its record of the confirmed standby, and only then do commits stop waiting. Neither step needs a SQL
+login.
 """
 
 from __future__ import annotations
@@ -25,10 +27,12 @@ from runtime.databases.waiters import Waiters
 log = structlog.get_logger()
 
 LOGIN_S = 20.0
-"""How long a login may take while no commit is blocked, as after a restart of the daemon on a busy machine."""
+"""How long a SQL login may take while no commit is blocked, e.g. after a daemon restart on a busy machine."""
 
 Cause = Literal["connecting", "failed", "unfit"]
-"""Why no `Confirmation` runs: a login is under way, the last attempt has failed, or the server cannot be protected."""
+"""Why `Confirmation` is not running: a login is in progress, the last attempt failed, or the server is unsuitable for
+synchronous replication.
+"""
 
 
 class ServerProcess(Protocol):
@@ -39,10 +43,13 @@ class ServerProcess(Protocol):
 
 
 class Fallback:
-    """Lasts from the end of one `Confirmation` to the start of the next, and must not act at the same time as either.
+    """Turns off synchronous replication, when necessary, while no `Confirmation` is running.
+
+    An instance lives from the end of one `Confirmation` to the start of the next, and must not act concurrently with
+    either.
 
     Attributes:
-        status: None until the protection is to be withdrawn.
+        status: the replication status to report, or None while there is no need to intervene.
     """
 
     def __init__(
@@ -59,11 +66,12 @@ class Fallback:
         self._is_released = False
 
     async def step(self, cause: Cause, problem: str) -> None:
-        """Look at the server, and withdraw its protection if that is due. To be called about once a second."""
+        """Poll the server and turn off synchronous replication if necessary. Call this about once a second."""
         seen = await self._process.inspect()
         self.waiters.note(frozenset() if seen is None else seen.waiters)
         if seen is None:
-            # A server that is down acknowledges nothing. So a machine that shuts down keeps its successor.
+            # A stopped server acknowledges no commits, so keep the record. A machine that shuts down thus keeps its
+            # failover target.
             self.status, self._serving_s = None, math.inf
             return
         self._serving_s = min(self._serving_s, trio.current_time())
@@ -80,11 +88,14 @@ class Fallback:
             return True
         if cause == "connecting" and trio.current_time() - self._serving_s < LOGIN_S:
             return False
-        # A node that has lost its engine is failed over, which needs the confirmation.
+        # A node that has lost its container engine is failed over, which needs the standby to stay confirmed.
         return await self._has_engine()
 
     async def _unconfirm(self) -> str:
-        """End the record, but not the stream: its receiver lets commits go on for as long as it lasts."""
+        """Mark the stream as unconfirmed but keep it open, so that commits proceed while its receiver lasts.
+
+        Returns an error message, or "" on success.
+        """
         state = self._deps.get_state()
         stream = state.databases[self._app].stream if self._app in state.databases else None
         if stream is None or not stream.is_confirmed:
@@ -102,13 +113,14 @@ class Fallback:
         return f"the cluster cannot record that: {attempt.problem}"
 
     async def _release(self, seen: Sighting) -> str:
-        """Return why commits may still wait; "" if they do not."""
+        """End the stream and stop commits from waiting for a standby. Returns an error message, or "" on success."""
         database = self._deps.get_state().databases.get(self._app)
-        # An earlier ConfirmWalStream may still be on its way, so the state alone does not allow commits to go on.
+        # An earlier ConfirmWalStream may still be in flight, so the local state alone cannot justify unblocking
+        # commits.
         has_record = not self._is_ended or (database is not None and database.stream is not None)
         if has_record and (failure := await self._end_stream()):
             return failure
-        # An earlier daemon may have changed the file, and ended before its signal.
+        # An earlier daemon may have edited the file and then exited before sending the reload signal.
         if seen.names_receiver or not self._is_released:
             try:
                 await self._process.release()

@@ -1,7 +1,7 @@
-"""Watches the first start after a major upgrade, and decides whether the upgrade is completed or rolled back.
+"""Evaluate PostgreSQL's first start after a major upgrade, to complete the upgrade or roll it back.
 
-A server rewrites its control file before it takes the first connection. While that file is unchanged, no client has
-committed anything, so a rollback loses nothing. After that, only a person may go back.
+A server rewrites its control file before it accepts the first connection. While that file is unchanged, no client has
+committed anything, so an automatic rollback loses nothing. Once it has changed, only a user may roll back.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 
 START_S = 300.0
-"""How long the replica may take to serve. Its image is on the node, and its data needs no recovery."""
+"""How long the replica may take to start serving. Its image is already on the node, and its data needs no recovery."""
 _CONTROL_FILE = "global/pg_control"
 _CONTROL_BYTES = 8192
 
@@ -28,10 +28,10 @@ Verdict = Literal["wait", "serving", "stopped", "unhealthy", "failed"]
 
 
 def judge_start(tasks: Sequence[Task], *, is_stopped: bool, has_opened: bool | None, waited_s: float) -> Verdict:
-    """Return the state of the first start. Pure.
+    """Evaluate the first start of the upgraded server. Has no side effects.
 
     Args:
-        tasks: the app's wanted replicas.
+        tasks: the app's desired replicas.
         is_stopped: whether a user has stopped the app.
         has_opened: whether a server has opened the new data; None if that is not known.
     """
@@ -53,6 +53,6 @@ def read_copy_digest(volume: str, root: Path, directory: str) -> str:
 
 
 async def read_digest(data: VolumeData, volume: str, directory: str) -> str:
-    """As `read_copy_digest`, for the volume's live data."""
+    """Return the digest of the control file in the volume's live data. See `read_copy_digest`."""
     live = await data.locate(volume)
     return await trio.to_thread.run_sync(read_copy_digest, volume, Path(live.path), directory)

@@ -1,4 +1,7 @@
-"""Containers of a database's image that are no replicas. They have no network, and the agent leaves them alone."""
+"""Helper containers that run a database's image for maintenance work, rather than as app replicas.
+
+They have no network, and the node agent does not manage them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 
 class Helpers:
-    """Containers by a key of the caller's choice. All methods raise EngineError."""
+    """Starts and removes helper containers, each identified by a caller-chosen key. All methods raise EngineError."""
 
     def __init__(self, engine: Engine, pulls: ImagePulls, cluster_id: str, node_id: str) -> None:
         self.engine = engine
@@ -28,7 +31,7 @@ class Helpers:
         await self._pulls.ensure(request, lambda _: None)
 
     async def start(self, key: str, app: AppSpec, container: ContainerSpec) -> str:
-        """Start `container` with the image of `app`, in place of an earlier one of that key. Returns its id."""
+        """Start `container` with the image of `app`, replacing any container with the same key. Returns its id."""
         await self.ensure_image(app)
         await self.remove(key)
         with self._pulls.lent_names.use(self._pulls.name_on_engine(app.pinned_image, app.namespace)) as image:
@@ -45,7 +48,7 @@ class Helpers:
         return engine_id
 
     async def remove(self, key: str) -> None:
-        """Remove a container, if there is one, with the empty volumes that the engine has made for its image."""
+        """Remove the container with this key, if any, and the empty volumes that the engine created for its image."""
         with suppress(ContainerNotFound):
             await self.engine.remove(self._name(key), force=True, volumes=True)
 

@@ -1,9 +1,10 @@
-"""Chooses the history that a restore takes, if the user names none. Pure.
+"""Choose which WAL archive history a point-in-time restore uses when the user names none. Does no I/O.
 
-A target has several histories after restores and upgrades, and when other clusters have used it. The one that ends last
-is often the wrong one: after a loss, a new server starts with an empty database, and archives that like any other.
+A *history* is the archived base backups and WAL of one continuous life of a database's data. A backup target holds
+several histories after restores and upgrades, or when other clusters have used it. The history that ends last is often
+the wrong one: after data loss, a new server starts with an empty database and archives it like any other.
 
-A *lineage* is all histories that come from one `initdb`, through restores and upgrades.
+A *lineage* is the set of histories that descend from one `initdb` through restores and upgrades.
 """
 
 from __future__ import annotations
@@ -16,19 +17,19 @@ from runtime.databases.catalog import BaseFacts, History
 from runtime.databases.positions import Timeline
 
 NEW_S = 86400.0
-"""For how long new data may be a stand-in for data that is yet to be restored."""
+"""How long a newly created database is treated as a possible placeholder for data not yet restored."""
 SLACK_S = 60.0
-"""By how much the ends of two archives of the same data may differ, as may the clocks of two clusters."""
+"""The tolerance when comparing the end times of two archives of the same data, or the clocks of two clusters."""
 
 
 class Span(Struct, frozen=True, kw_only=True):
-    """The Unix seconds of one chain in the target of `schedule`.
+    """The time range, in Unix seconds, covered by one chain (a base backup and its WAL) of a backup schedule.
 
     Attributes:
-        is_present: as in `TimeRange`.
-        is_locked: whether the schedule's passphrase does not open it.
-        first_forks, last_forks: the timelines that lead to its beginning, and to its end.
-        facts: those of the history's newest base; None if they cannot be read.
+        is_present: whether the chain belongs to the volume's current data; see `TimeRange`.
+        is_locked: whether the schedule's passphrase fails to decrypt the chain.
+        first_forks, last_forks: the PostgreSQL timelines that lead to the start and to the end of the chain.
+        facts: the metadata of the history's newest base backup; None if it cannot be read.
     """
 
     schedule: str
@@ -43,11 +44,11 @@ class Span(Struct, frozen=True, kw_only=True):
 
 
 class Choice(Struct, frozen=True):
-    """The id of a history.
+    """The history chosen for a restore.
 
     Attributes:
-        doubt: why another one may be meant; "" if none is.
-        passed_over: the id of the present history, if that was taken for a stand-in.
+        doubt: why the user may have meant another history; "" if the choice is unambiguous.
+        passed_over: the id of the current history, if it was skipped as an empty placeholder.
     """
 
     history: str
@@ -56,7 +57,7 @@ class Choice(Struct, frozen=True):
 
 
 class _Past:
-    """All spans of one history, in all schedules."""
+    """A summary of one history, merged from its spans in all backup schedules."""
 
     def __init__(self, spans: Sequence[Span]) -> None:
         first, last = min(spans, key=lambda each: each.first_s), max(spans, key=lambda each: each.last_s)
@@ -75,7 +76,7 @@ def _read_creation_s(system: str) -> int:
 
 
 def _map_lineages(pasts: Sequence[_Past]) -> dict[str, str]:
-    """Return for each system the one with which its lineage began. An upgrade makes a new system."""
+    """Map each PostgreSQL system identifier to the first one of its lineage. An upgrade creates a new identifier."""
     roots: dict[str, str] = {}
     for past in sorted(pasts, key=lambda each: each.first_s):
         before = [each for each in pasts if each.first_s < past.first_s and each.writers & past.writers]
@@ -86,9 +87,9 @@ def _map_lineages(pasts: Sequence[_Past]) -> dict[str, str]:
 
 
 def choose_history(spans: Iterable[Span], *, has_data: bool, now_s: float) -> Choice | None:
-    """Return the history with the newest real data; None without spans.
+    """Return the history with the newest real (not placeholder) data, or None if there are no spans.
 
-    `has_data`: whether the volume's present data is within reach, so that nobody needs to recover that.
+    `has_data` says whether the volume's current data is still accessible, and so needs no recovery.
     """
     by_id: dict[str, list[Span]] = {}
     for span in spans:
@@ -122,9 +123,10 @@ def _choose(pasts: Sequence[_Past], lineages: dict[str, str], has_data: bool, no
 
 
 def _find_rewound(top: _Past, related: Sequence[_Past]) -> _Past | None:
-    """Return the history before `top`, if `top` began with older files of it and without its WAL.
+    """Return the history preceding `top` if `top` began from older files of that history, without its WAL.
 
-    A restore from the archive begins a new timeline, and its undo returns to the timeline of an earlier history.
+    A restore from the archive starts a new timeline, and undoing it returns to the timeline of an earlier history.
+    Neither counts as such a rewind.
     """
     before = sorted((each for each in related if each.first_s < top.first_s), key=lambda each: each.first_s)
     if not before or (previous := before[-1]).system != top.system:

@@ -1,7 +1,7 @@
-"""Checks that a snapshot of a server's volume has all of its data directory.
+"""Check that a snapshot of a PostgreSQL server's volume would contain its whole data directory.
 
-The directory as the server sees it is compared with the directory in the volume, file by file. That finds mounts of
-any kind and origin, links, and nested subvolumes, which a snapshot leaves out.
+The directory as the server sees it is compared, file by file, with the directory in the volume. This detects mounts of
+any kind and origin, symbolic links and nested subvolumes, all of which a snapshot omits.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 def explain_layout(seen: Path, volume: Path, directory: str) -> str:
-    """Return what of the data directory `seen` is not in `directory` of the volume; "" if all is. Blocks.
+    """Describe any part of the data directory `seen` that lies outside `directory` in the volume.
 
-    Raises OSError.
+    Returns "" if the volume contains everything. Blocks. Raises OSError.
     """
     elsewhere = "its data directory is not in the volume: a symbolic link or another mount points elsewhere"
     try:
@@ -38,7 +38,7 @@ def explain_layout(seen: Path, volume: Path, directory: str) -> str:
 
 
 def _compare(own: int, stored: int, names: list[str]) -> str:
-    # A database has a file for each table. Listing them shows links, and needs no further call for each.
+    # A database has a file for each table. The directory listing reveals links without a system call per file.
     has_tables = len(names) == 2 and names[0] == "base"
     with os.scandir(own) as entries:
         found = sorted(each.name for each in entries if not (has_tables and each.is_file(follow_symlinks=False)))
@@ -60,7 +60,7 @@ def _compare_entry(own: int, stored: int, names: list[str]) -> str:
     is_hidden = os.path.samestat(before, after) and not os.path.samestat(before, in_volume)
     if is_hidden or before.st_dev != os.fstat(own).st_dev:
         return f"{path} in its data directory is a separate mount or subvolume, and must be in the same volume"
-    # The links in pg_tblspc come and go with tablespaces, which the server is asked for.
+    # The links in pg_tblspc belong to tablespaces, which are detected by querying the server instead.
     if not stat.S_ISDIR(before.st_mode) or name == "pg_tblspc" or len(names) == _DEEPEST:
         return ""
     with ExitStack() as stack:

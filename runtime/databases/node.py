@@ -1,4 +1,8 @@
-"""This node's share in databases: as the node of a server, and as a mirror. Without any, nothing here wakes."""
+"""Run this node's work for managed PostgreSQL databases.
+
+The node supervises the servers that run on it, and receives WAL for the databases whose volumes it mirrors. If there
+are no databases, this component stays idle.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +59,7 @@ _CLEAN_AGAIN_S = 5.0
 
 
 class _Witness:
-    """A `SnapshotWitness` for the archiver of a running server."""
+    """A `SnapshotWitness` that registers a volume backup as a base backup with a server's WAL archiver."""
 
     def __init__(self, archiver: Archiver, before: Moment) -> None:
         self._archiver = archiver
@@ -73,7 +77,11 @@ class _Witness:
 
 
 class NodeDatabases:
-    """Serves the calls of databases from its creation on. `caught_up` returns once the replica has caught up."""
+    """The node component that supervises, upgrades and restores databases, and receives their WAL.
+
+    The constructor registers the handlers for the databases' peer calls. `caught_up` returns once the local Raft
+    replica has caught up.
+    """
 
     def __init__(
         self,
@@ -117,7 +125,10 @@ class NodeDatabases:
         return self._watches[app][1].archiving.archivers if app in self._watches else {}
 
     async def find_witness(self, volume: str, schedule: str) -> _Witness | None:
-        """Return what makes the schedule's next backup a base backup; None if no running server archives to it."""
+        """Return a snapshot hook that registers the schedule's next backup as a PostgreSQL base backup.
+
+        Returns None if no running server archives WAL to that schedule.
+        """
         for database in list_volume_databases(self._fsm.state, volume):
             archiver = self._find_archivers(database.app).get(schedule)
             if archiver is not None and (before := await archiver.read_moment()) is not None:
@@ -137,9 +148,9 @@ class NodeDatabases:
             )
 
     async def run(self) -> None:
-        """Run until cancelled.
+        """Keep this node's database workers in line with the cluster state, until cancelled.
 
-        Servers are attended also without a leader: their receivers may have to be connected again.
+        Servers are supervised even without a Raft leader, because their WAL receivers may need to be reconnected.
         """
         changed = trio.Event()
 
@@ -195,8 +206,8 @@ class NodeDatabases:
         return wanted
 
     def _list_servers(self, state: State) -> Iterator[tuple[Task, str]]:
-        """Yield the replicas of present and former databases that run on this node, with their engine's ids."""
-        # An app gets its row when the deployment that makes it a database is through.
+        """Yield each running replica on this node of a current or former database, with its container id."""
+        # An app gets its `databases` row only when the deployment that makes it a database has finished.
         for name in sorted({*state.databases, *(app for app, _ in state.find(lookups.DATABASE_SPECS, "postgres"))}):
             for task in state.list_app_tasks(name):
                 is_running = task.wanted and not task.run and task.status.state is TaskState.RUNNING

@@ -1,4 +1,7 @@
-"""Brings a database in a recovery point up to its last archived commit. Functions raise StoreError and VolumeError."""
+"""Replay archived WAL on a database restored from a recovery point (a backup of a whole stack).
+
+This brings the database up to its last archived commit. The functions raise StoreError and VolumeError.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,10 @@ from runtime.volumes.results import DatabaseFailed
 
 @dataclass(frozen=True)
 class Replay:
-    """The WAL that leads beyond `point`. It starts from the point `chain.backup`, since not every point is a base."""
+    """A plan to replay the WAL that was archived after the recovery point `point`.
+
+    Replay starts from the recovery point `chain.backup`, because not every recovery point is a base backup.
+    """
 
     point: RecoveryPoint
     source: Source
@@ -34,7 +40,10 @@ class Replay:
 async def plan_replay(
     repository: Repository, point: RecoveryPoint, entry: VolumeEntry
 ) -> tuple[Replay | None, list[str]]:
-    """Return the replay, or None if the archive has nothing newer than the point; and warnings."""
+    """Plan the WAL replay for one volume of a recovery point, and return the plan with any warnings.
+
+    The plan is None if the archive has nothing newer than the recovery point.
+    """
     archive = RepositoryArchive(repository, point.name, entry.name, [point.incarnation])
     source = Source(POLICY_ARCHIVE, archive, await archive.read_catalog())
     chain, newest_s = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
@@ -48,7 +57,7 @@ async def plan_replay(
 
 
 async def run_replay(workbench: Workbench, replay: Replay, spec: AppSpec, engine_name: str) -> None:
-    """Replay the WAL on the copy `engine_name`, which has the files of its base."""
+    """Replay the WAL on the volume copy `engine_name`, which must contain the files of the base backup."""
     source, chain = replay.source, replay.chain
     try:
         facts = await source.archive.read_facts(chain.base)
@@ -63,7 +72,7 @@ async def run_replay(workbench: Workbench, replay: Replay, spec: AppSpec, engine
 
 
 def _find_chain(catalog: Catalog, line: str) -> tuple[Chain | None, float]:
-    """Return the chain of the newest base of a line of data, and the time of the newest archived commit."""
+    """Return the newest WAL chain of the data lineage `line`, and the time of the newest archived commit."""
     chains = (next(catalog.iterate_chains_to(each, None), None) for each in catalog.histories if each.line == line)
     entries = (entry for history in catalog.histories for entry in catalog.list_entries(history))
     newest_ms = max((each.until_ms for each in entries if isinstance(each, Chunk)), default=0)

@@ -1,4 +1,6 @@
-"""Positions in the WAL, which count its bytes, and the files that have them. Pure.
+"""Parse and format PostgreSQL WAL positions (LSNs), segment file names and timeline history files.
+
+A position is a byte offset into the WAL. This module does no I/O.
 
 Source: PostgreSQL's documentation, "WAL Internals" and "Timelines".
 """
@@ -15,7 +17,7 @@ _HALF = 1 << 32
 
 
 class Timeline(Struct, frozen=True):
-    """A timeline, which has left `parent` at the position `begin`. The first one has 0 for both."""
+    """A PostgreSQL timeline that branched from `parent` at WAL position `begin`. Both are 0 for the first."""
 
     number: int
     parent: int = 0
@@ -37,12 +39,12 @@ def floor_to_segment(position: int, segment_bytes: int) -> int:
 
 
 def name_segment(timeline: int, position: int, segment_bytes: int) -> str:
-    """Return the name of the file that has the position."""
+    """Return the name of the WAL segment file that contains `position`."""
     return f"{timeline:08X}{position // _HALF:08X}{position % _HALF // segment_bytes:08X}"
 
 
 def locate_segment(name: str, segment_bytes: int) -> int:
-    """Return the position at which a file begins."""
+    """Return the WAL position at which the named segment file begins."""
     return int(name[8:16], 16) * _HALF + int(name[16:24], 16) * segment_bytes
 
 
@@ -59,5 +61,5 @@ def parse_history(text: str, current: int) -> list[Timeline]:
 
 
 def format_history(forks: Iterable[Timeline]) -> str:
-    """Return the history file of the last of `forks`, each of which is the parent of the next."""
+    """Format the history file for the last timeline in `forks`, where each timeline is the parent of the next."""
     return "".join(f"{each.parent}\t{format_position(each.begin)}\tfailover\n" for each in forks)

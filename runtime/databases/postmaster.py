@@ -1,7 +1,7 @@
-"""A server's processes and data directory as its node sees them in /proc, which needs neither a login nor the engine.
+"""Inspect and signal a PostgreSQL server through /proc, without a SQL login or the container engine.
 
-The working directory of the server's main process, the postmaster, is its data directory. A container controls that
-directory, so no link in it is followed.
+The working directory of the server's main process, the postmaster, is its data directory. The container controls that
+directory, so symbolic links in it are never followed.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _GONE = (psutil.Error, OSError, PathMissing, PathRefused)
 
 
 class Sighting(Struct, frozen=True, kw_only=True):
-    """A server that accepts clients.
+    """The state of a server that accepts clients, as observed through /proc.
 
     Attributes:
-        names_receiver: whether its files let commits wait for one of Hivemind's receivers.
-        waiters: identify the commits that wait for a standby.
+        names_receiver: whether its configuration files make commits wait for one of Hivemind's WAL receivers.
+        waiters: identifiers of the commits that are waiting for a standby.
     """
 
     names_receiver: bool
@@ -44,7 +44,7 @@ class Sighting(Struct, frozen=True, kw_only=True):
 
 
 class Postmaster:
-    """The server in one run of a container."""
+    """Access through /proc to the PostgreSQL server of one container, until that container restarts."""
 
     def __init__(self) -> None:
         self._container: psutil.Process | None = None
@@ -55,31 +55,34 @@ class Postmaster:
         return self._container is not None
 
     def attach(self, container: ContainerState) -> None:
-        """Remember the container's first process, if this daemon sees it."""
+        """Remember the container's init process, if it is visible to this daemon."""
         if container.pid is None:
             return
         with suppress(psutil.Error, OSError):
             first = psutil.Process(container.pid)
-            # The pid is another process's if the engine is on another machine, or in another pid namespace.
+            # The pid belongs to an unrelated process if the engine is on another machine or in another pid namespace.
             is_named = container.engine_id.encode() in Path(f"/proc/{first.pid}/cgroup").read_bytes()
             if is_named or abs(first.create_time() - (container.started_at_s or 0.0)) < _SAME_START_S:
                 self._container = first
 
     async def find_directory(self) -> Path | None:
-        """Return a path to the data directory with the container's mounts; None if the server is not seen."""
+        """Return a /proc path to the data directory, as seen with the container's mounts.
+
+        Returns None if the server process is not found.
+        """
         process = await trio.to_thread.run_sync(self._find)
         return None if process is None else _locate(process)
 
     async def name_directory(self) -> str:
-        """Return the path of the data directory in the container; "" if the server is not seen."""
+        """Return the data directory's path inside the container, or "" if the server process is not found."""
         return await trio.to_thread.run_sync(self._name_directory)
 
     async def inspect(self) -> Sighting | None:
-        """Return None unless the server is seen to accept clients."""
+        """Return the server's observed state, or None if it is not found or does not accept clients."""
         return await trio.to_thread.run_sync(self._inspect)
 
     async def release(self) -> None:
-        """Let commits go on without a receiver. Raises OSError."""
+        """Comment out `synchronous_standby_names` and reload the server, to unblock commits. Raises OSError."""
         await trio.to_thread.run_sync(self._release)
 
     def _find(self) -> psutil.Process | None:
@@ -144,14 +147,14 @@ def _open(process: psutil.Process, name: str, flags: int) -> Iterator[int]:
 
 
 def _read(process: psutil.Process, name: str) -> bytes:
-    """Return a file of the data directory; nothing if there is no such regular file."""
+    """Read a file in the data directory. Returns empty bytes if there is no such regular file."""
     with suppress(PathMissing, PathRefused), _open(process, name, os.O_RDONLY) as file:
         return os.pread(file, _LONGEST_FILE_BYTES, 0)
     return b""
 
 
 def _is_postmaster(process: psutil.Process) -> bool:
-    """Return whether the lock file in the process's working directory has the pid that it has in its container."""
+    """Return whether `postmaster.pid` in the process's working directory holds its in-container pid."""
     try:
         pids = re.search(rb"^NSpid:(.*)", Path(f"/proc/{process.pid}/status").read_bytes(), re.MULTILINE)
         is_owner = pids is not None and pids[1].split()[-1:] == _read(process, "postmaster.pid").split()[:1]

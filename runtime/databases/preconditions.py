@@ -1,7 +1,9 @@
-"""The settings that synchronous replication and the archive depend on. Pure. The manual has them as a table.
+"""Check the PostgreSQL settings that synchronous replication and WAL archiving require.
 
-A setting counts as soon as it is in a file. A reload or a restart applies it without notice, and the server would
-acknowledge commits with it before the daemon has looked again.
+A setting is checked as soon as it appears in a configuration file, even before it takes effect. A reload or a restart
+would apply it without notice, and the server would acknowledge commits with it before the daemon's next poll.
+
+This module does no I/O. The manual lists the required settings in a table.
 """
 
 from __future__ import annotations
@@ -17,7 +19,10 @@ from runtime.databases.settings import PREFIX
 STANDBYS = "synchronous_standby_names"
 _COMMAND_LINE, _RUNNING = "on the command line", "in the running server"
 _WAITING_LEVELS = ("on", "true", "yes", "1", "remote_write")
-"""The values of `synchronous_commit` that wait for the receiver. It replays nothing, so `remote_apply` never ends."""
+"""The values of `synchronous_commit` that wait for the WAL receiver.
+
+`remote_apply` is excluded: the receiver replays nothing, so such a commit would wait forever.
+"""
 _TARGETS = tuple(f"recovery_target{ending}" for ending in ("", "_lsn", "_name", "_time", "_xid"))
 
 
@@ -37,7 +42,7 @@ class FileEntry(Struct, frozen=True, kw_only=True):
 
 
 class Override(Struct, frozen=True, kw_only=True):
-    """A `synchronous_commit` of a role, a database, or both. The id 0 and the name "" stand for all."""
+    """A `synchronous_commit` override for a role, a database, or both. The id 0 and the name "" mean all."""
 
     role_id: int
     role: str
@@ -55,12 +60,12 @@ class Override(Struct, frozen=True, kw_only=True):
 
 
 class Configuration(Struct, frozen=True, kw_only=True):
-    """What a server says about the settings in `NAMES`.
+    """The server's configuration, as far as it concerns the settings in `NAMES`.
 
     Attributes:
-        entries: in the order in which the server reads them, so that the last one counts.
-        command_line: the file `postmaster.opts`.
-        reload_error: why the server ignores all its files at a reload.
+        entries: the configuration file entries in the order in which the server reads them; the last one wins.
+        command_line: the contents of `postmaster.opts`.
+        reload_error: the error that makes the server ignore all its configuration files on reload, if any.
     """
 
     running: dict[str, Setting]
@@ -72,13 +77,13 @@ class Configuration(Struct, frozen=True, kw_only=True):
     reload_error: str = ""
 
     def list_values(self, name: str) -> Iterator[tuple[str, str]]:
-        """Yield the server's value of a setting after a restart and its present one, each with where it is set."""
+        """Yield `(value, where it is set)` for a setting: first as it would be after a restart, then as it is now."""
         running = self.running.get(name)
         entries = [each for each in self.entries if each.name == name and not each.value.startswith(PREFIX)]
         if running is not None and running.source == "command line":
             yield running.value, _COMMAND_LINE
             return
-        # A setting of the daemon's own role or database hides that of the server.
+        # A setting on the daemon's own role or database masks the server-wide value.
         is_hidden = running is not None and running.source not in ("default", "configuration file")
         if is_hidden and (option := read_options([self.command_line]).get(name)) is not None:
             yield option, _COMMAND_LINE
@@ -115,19 +120,19 @@ _RULES: Mapping[str, tuple[Callable[[str], bool], str]] = {
     "listen_addresses": (_is_unreachable, "must include the container's address"),
     STANDBYS: (lambda value: bool(value) and not value.startswith(PREFIX), "must be left to Hivemind"),
 }
-"""By setting: whether a value rules out a synchronous standby, and what is needed instead."""
+"""For each setting: a predicate for values that rule out a synchronous standby, and the requirement as text."""
 _RECOVERY_RULES: Mapping[str, Callable[[str], bool]] = {
     **dict.fromkeys(_TARGETS, bool),
     "recovery_target_timeline": lambda value: value not in ("latest", "current"),
     "recovery_min_apply_delay": _is_delay,
 }
-"""A running server ignores these settings. They act when a copy takes over, which is an archive recovery."""
+"""Settings that a running server ignores, but that apply during a failover, which is an archive recovery."""
 _SLOT_SETTINGS = ("wal_level", "max_replication_slots")
 NAMES = (*_RULES, *_RECOVERY_RULES, *_SLOT_SETTINGS, "restore_command")
 
 
 def explain_no_slots(found: Configuration) -> str:
-    """Return why the server must have no replication slots, which the archive needs too; "" if it may."""
+    """Return why the settings forbid replication slots, which WAL archiving also needs, or "" if they do not."""
     for name in _SLOT_SETTINGS:
         for value, place in found.list_values(name):
             if forbids_slots(name, value):
@@ -136,12 +141,12 @@ def explain_no_slots(found: Configuration) -> str:
 
 
 def explain_incomplete(found: Configuration) -> str:
-    """Return why a snapshot of the volume may lack data; "" if it has all."""
+    """Return why a snapshot of the volume may be missing data, or "" if it would be complete."""
     return found.tablespace and f"it has the tablespace {found.tablespace}, and tablespaces are not supported"
 
 
 def explain_obstacle(found: Configuration) -> str:
-    """Return why no standby can be relied on to have every acknowledged commit; "" if one can."""
+    """Return why the configuration rules out a reliable synchronous standby, or "" if it does not."""
     return explain_no_slots(found) or explain_incomplete(found) or next(_list_obstacles(found), "")
 
 

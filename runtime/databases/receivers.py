@@ -1,11 +1,14 @@
-"""Runs the receivers of the streams to this node, and keeps their WAL until its copies have that, too.
+"""Run the PostgreSQL WAL receivers (`pg_receivewal`) that make this node a synchronous standby.
 
-    <data-dir>/wal/STREAM/about.json   a `_Folder`
-    <data-dir>/wal/STREAM/segments     what `pg_receivewal` writes. It is outside of the pool, whose `fsync` is slow.
-    <data-dir>/wal/STREAM/socket       where it connects
+The received WAL is kept until this node's replica of the database's volume contains it too:
 
-A receiver has no network. The daemon connects to the server for it, as a node, which no network policy stops. It then
-leaves both connections to two `cat` processes, which outlive it. All three end with the connection.
+    <data-dir>/wal/STREAM/about.json   the stream's metadata, a `_Folder`
+    <data-dir>/wal/STREAM/segments     the output of `pg_receivewal`; outside the btrfs pool, whose `fsync` is slow
+    <data-dir>/wal/STREAM/socket       the Unix socket that `pg_receivewal` connects to
+
+A receiver has no network. The daemon connects to the server on its behalf from the node's address, which no network
+policy blocks. It then hands both connections to two `cat` processes, which outlive the daemon. The receiver and both
+`cat` processes exit when the connection closes.
 """
 
 from __future__ import annotations
@@ -55,11 +58,17 @@ _CONNECT_S = 3.0
 _LOG_IN_S = 15.0
 _HAS_BEGUN = b"starting log streaming"
 _RELAY = "exec 3<&0; (cat <&3; kill 0) & (cat <&1 >&3; kill 0) &"
-"""Passes data both ways between its input and its output, in the background, until either ends."""
+"""A shell script that relays data in both directions between stdin and stdout, in the background, until either
+closes.
+"""
 
 
 class _Folder(Struct, frozen=True, kw_only=True):
-    """`key` and `epoch` are those of the rounds that the WAL continues. `directory` is as in `DataFacts`."""
+    """The metadata stored in a WAL stream's folder.
+
+    `key` and `epoch` identify the volume sync rounds that this WAL continues. `directory` is the data directory within
+    the volume, as in `DataFacts`.
+    """
 
     app: str
     key: str
@@ -69,7 +78,10 @@ class _Folder(Struct, frozen=True, kw_only=True):
 
 
 class Receivers:
-    """All methods raise VolumeError. `get_state` returns the present state of this node's replica."""
+    """Manages this node's WAL receivers and their received WAL.
+
+    All methods raise VolumeError. `get_state` returns the current state of this node's Raft replica.
+    """
 
     def __init__(
         self, node_id: str, root: Path, get_state: Callable[[], State], helpers: Helpers, store: MirrorStore
@@ -81,7 +93,7 @@ class Receivers:
         self._store = store
         self._locks: dict[str, trio.Lock] = {}
         self._stopped_s: dict[str, float] = {}
-        """By stream, since when its receiver is gone for good."""
+        """For each stream, the time at which its receiver was permanently stopped."""
         self._replayed: set[Path] = set()
 
     def _lock(self, stream_id: str) -> trio.Lock:
@@ -93,7 +105,7 @@ class Receivers:
         return stream if stream is not None and stream.node_id == self._node_id else None
 
     def _list_folders(self) -> dict[str, _Folder]:
-        """Return the streams that have WAL here. Blocks."""
+        """Return the metadata of each stream that has WAL on this node, by stream id. Blocks."""
         found = {}
         for path in self._root.glob(f"*/{_ABOUT}"):
             try:
@@ -105,7 +117,7 @@ class Receivers:
         return found
 
     async def receive(self, request: ReceiveRequest) -> None:
-        """Handle RECEIVE."""
+        """Handle the RECEIVE peer call: start a WAL receiver and connect it to the server."""
         state, stream = self._get_state(), self._find_own_stream(request.app)
         if stream is None or stream.id != request.stream or request.task_id not in state.tasks:
             raise VolumeBusy("it does not know this WAL stream")
@@ -165,7 +177,7 @@ class Receivers:
         raise VolumeError(f"`pg_receivewal` has not logged in within {_LOG_IN_S:g} s")
 
     async def _read_log(self, engine_id: str) -> str:
-        """Return "" once the receiver has begun, or else its last words."""
+        """Follow the receiver's log. Returns "" once it starts streaming, or its last log lines if it exits."""
         last: list[bytes] = []
         async with self._helpers.engine.logs(engine_id, follow=True) as batches:
             async for lines in batches:
@@ -175,12 +187,12 @@ class Receivers:
         return " ".join(b" ".join(last).decode(errors="replace").split())[:400] or "`pg_receivewal` has ended"
 
     async def trim(self, request: TrimRequest) -> None:
-        """Handle TRIM."""
+        """Handle the TRIM peer call: delete the received segments that the volume replica already contains."""
 
         def remove_covered() -> None:
             if (about := self._list_folders().get(request.stream)) is not None:
                 folder = self._root / request.stream / _SEGMENTS
-                # The receiver goes on from its newest file.
+                # Keep the newest file, because the receiver resumes from it.
                 for segment, file in [*replay.list_segments(folder).items()][:-1]:
                     if locate_segment(segment, about.segment_bytes) + about.segment_bytes <= request.position:
                         (folder / file).unlink()
@@ -190,7 +202,10 @@ class Receivers:
                 await trio.to_thread.run_sync(remove_covered)
 
     async def complete(self, key: str, held: HeldRound, engine_name: str, volume: Path) -> None:
-        """Add the WAL that continues a round to the new copy `engine_name` of that round, in the directory `volume`."""
+        """Add the WAL received after the sync round `held` to a volume copy that is about to be promoted.
+
+        `engine_name` is the new copy, made from that round, and `volume` is its directory.
+        """
         with _translate_errors():
             folders = await trio.to_thread.run_sync(self._list_folders)
             folders = {name: about for name, about in folders.items() if (about.key, about.epoch) == (key, held.epoch)}
@@ -198,7 +213,7 @@ class Receivers:
                 async with self._lock(stream_id):
                     await self._helpers.remove(_name_helper(stream_id))
             await trio.to_thread.run_sync(self._require_confirmed, held.volume, folders)
-            # A request that was repeated may arrive after the copy has taken over.
+            # A retried request may arrive after the copy has been promoted.
             if volume in self._replayed or self._get_state().find(lookups.LIVE_COPIES_BY_ENGINE_NAME, engine_name):
                 return
             for directory, size in sorted({(about.directory, about.segment_bytes) for about in folders.values()}):
@@ -209,7 +224,7 @@ class Receivers:
                 self._replayed.add(volume)
 
     def _require_confirmed(self, volume: str, folders: dict[str, _Folder]) -> None:
-        """Raise VolumeNotHere if a failover without an order counts on WAL that is missing."""
+        """Raise VolumeNotHere if an automatic failover relies on WAL that is missing."""
         state = self._get_state()
         for database in list_volume_databases(state, volume):
             stream, group = self._find_own_stream(database.app), find_data_group(state, database)
@@ -223,7 +238,7 @@ class Receivers:
         return about is not None and replay.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
 
     async def list_whole(self, _: None) -> list[str]:
-        """Handle WHOLE."""
+        """Handle the WHOLE peer call: list the databases whose received WAL on this node has no gaps."""
 
         def find() -> list[str]:
             folders = self._list_folders()
@@ -234,9 +249,9 @@ class Receivers:
             return await trio.to_thread.run_sync(find)
 
     async def clean(self) -> bool:
-        """Stop the receivers of streams that have ended, and delete their WAL once it is of no use.
+        """Stop the receivers of ended streams, and delete their WAL once it is no longer needed.
 
-        The replica must have caught up. Returns whether nothing is left of such streams.
+        The local Raft replica must have caught up. Returns True if nothing of the ended streams remains.
         """
         is_done = True
         with _translate_errors():
@@ -252,7 +267,7 @@ class Receivers:
                 self._stopped_s[stream_id] = trio.current_time()
             if self._store.pool.exists:
                 await self._store.open()
-            # Until a later round has come, this WAL has commits that a person's promotion would otherwise lose.
+            # Until a later sync round arrives, this WAL holds commits that a manual promotion would otherwise lose.
             held, since_stop_s = self._store.get_round(about.key), trio.current_time() - self._stopped_s[stream_id]
             if held is not None and held.epoch == about.epoch and measure_age(held.since, read_stamp()) >= since_stop_s:
                 return False

@@ -1,7 +1,8 @@
-"""Starts the container of a database as its replica would start, but on a copy of its data and without a network.
+"""Test-start a database's container as its replica would start, but on a copy of its data and offline.
 
-It has the service's entrypoint, arguments, variables, secrets, configs, user and limits. It must not change what the
-live replica uses, so each other writable mount is replaced by a copy of its small files.
+Major upgrades use this dry run to check that an image accepts the service's configuration. The container has the
+service's entrypoint, arguments, variables, secrets, configs, user and limits, but no network. It must not modify
+anything that the live replica uses, so every other writable mount is replaced by a copy of its small files.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from runtime.volumes.results import DatabaseFailed
 from runtime.volumes.scratch import scratch_volumes
 
 START_S = 120.0
-"""How long the server of a rehearsal may take to start."""
+"""How long the server may take to start in a dry run."""
 _POLL_S = 0.25
 _LOOPBACK = "127.0.0.1"
 _SOURCE = "/hivemind-source"
@@ -38,23 +39,23 @@ _BAD_CONFIGURATION = re.compile(r'configuration file ".*" contains errors|could 
 
 
 class StartFailed(DatabaseFailed):
-    """The service's server has ended, or takes no connections. The text has the end of its log."""
+    """The server exited or did not accept connections. The message includes the tail of its log."""
 
     @property
     def is_bad_configuration(self) -> bool:
-        """Whether PostgreSQL has rejected its files, which no lack of a network or a sidecar explains."""
+        """Whether PostgreSQL rejected its configuration files, which a missing network or sidecar cannot explain."""
         return _BAD_CONFIGURATION.search(str(self)) is not None
 
 
 class Service(Struct, frozen=True):
-    """A spec, and its container on a copy of the database's volume."""
+    """An app spec and the matching container spec, which mounts a copy of the database's volume."""
 
     spec: AppSpec
     container: ContainerSpec
 
 
 class Rehearsals:
-    """All methods raise VolumeError."""
+    """Prepares and starts the dry-run containers. All methods raise VolumeError."""
 
     def __init__(self, engine: Engine, workbench: Workbench, volumes: VolumeProvider, delivery: DataDelivery) -> None:
         self._engine = engine
@@ -64,7 +65,7 @@ class Rehearsals:
 
     @asynccontextmanager
     async def prepare(self, spec: AppSpec, volume: str, engine_name: str) -> AsyncIterator[Service]:
-        """Yield the service of `spec`, with the copy `engine_name` wherever it mounts `volume`."""
+        """Yield an isolated `Service` for `spec` that mounts the copy `engine_name` in place of `volume`."""
         key = f"rehearsal-{secrets.token_hex(5)}"
         # The live replica holds the devices.
         spec = replace(self._volumes.state().apply_defaults(spec).of_slot(1), devices=[], gpus=None)
@@ -97,11 +98,11 @@ class Rehearsals:
             yield Service(spec, delivered.added_to(isolated))
 
     async def _copy_mount(self, spec: AppSpec, mount: Mount, folder: Path) -> list[Mount]:
-        """Return the mount of a copy in `folder`; none for a socket or a device."""
+        """Copy a mount's files into `folder` and return a mount of the copy, or no mount for a socket or device."""
         source = replace(mount, target=_SOURCE, read_only=True, is_scratch=mount.kind == "volume")
         async with self._workbench.open_with(spec, [source], folder, {"SOURCE": _SOURCE}) as bench:
             await bench.run("copy_mount", ROOT)
-        # The image's own programs have written it, and the engine would follow a link on the node.
+        # The image's own programs wrote the copy, and the engine would resolve a symbolic link on the host.
         try:
             mode = (await trio.Path(folder / "copy").lstat()).st_mode
         except FileNotFoundError:
@@ -112,10 +113,12 @@ class Rehearsals:
 
     @asynccontextmanager
     async def start(self, service: Service, observer: Bench, data_path: str, **variables: str) -> AsyncIterator[Bench]:
-        """Yield the service's container once its server takes connections. Raises StartFailed, too.
+        """Start the service's container and yield it once its server accepts connections.
+
+        Also raises StartFailed.
 
         Args:
-            observer: has the same copy, with the server's data directory at `data_path`.
+            observer: a helper container that mounts the same copy, with the server's data directory at `data_path`.
         """
         await observer.run("forget_server", ROOT, DATA=data_path)
         async with self._workbench.open_beside(observer, service.spec, service.container, **variables) as bench:

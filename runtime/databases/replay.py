@@ -1,7 +1,7 @@
-"""Adds received WAL to a copy of a data directory, so that its next start replays that. The functions block.
+"""Add received WAL to a copy of a PostgreSQL data directory, so that the server replays it at startup.
 
-The copy is like a disk after a power cut, and PostgreSQL recovers it as such. Both directories were written by
-containers, so no link in them is followed.
+This is part of a failover. The copy is like a disk after a power cut, and PostgreSQL recovers it as such. Containers
+wrote both the WAL folder and the data directory, so symbolic links in them are never followed. All functions block.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _RECEIVED = re.compile(rf"({SEGMENT_NAME.pattern})(?:\.partial)?")
 
 
 def list_segments(folder: Path) -> dict[str, str]:
-    """Return the files that `pg_receivewal` has written by the names of their segments, oldest first."""
-    # In this order, a whole segment takes the place of a partial one.
+    """Map each segment name to the file that `pg_receivewal` wrote for it, oldest first."""
+    # In this order, a complete segment overrides a partial one.
     matches = [_RECEIVED.fullmatch(name) for name in sorted(os.listdir(folder), reverse=True)]
     return dict(sorted({match[1]: match[0] for match in matches if match}.items()))
 
 
 def is_unbroken(folder: Path, segment_bytes: int) -> bool:
-    """Return whether the folder has segments, and lacks none between its first and its last one."""
+    """Return whether the folder has at least one WAL segment and no gaps between its segments."""
     starts = [locate_segment(name, segment_bytes) for name in list_segments(folder)]
     return bool(starts) and starts == list(range(starts[0], starts[-1] + 1, segment_bytes))
 
@@ -37,7 +37,7 @@ def is_unbroken(folder: Path, segment_bytes: int) -> bool:
 def add_wal(volume: Path, directory: str, folders: Iterable[Path], segment_bytes: int) -> None:
     """Add the segments in `folders` to the data `directory` of a volume that no container has mounted.
 
-    Doing that twice does no harm. Raises OSError, PathMissing and PathRefused.
+    This is idempotent. Raises OSError, PathMissing and PathRefused.
     """
     names = browsing.split_path(directory)
     with browsing.enter(volume, [*names, "pg_wal"]) as wal:
@@ -53,7 +53,7 @@ def add_wal(volume: Path, directory: str, folders: Iterable[Path], segment_bytes
         with os.fdopen(_open(data, settings.AUTOMATIC), "r+b") as automatic:
             automatic.seek(0, os.SEEK_END)
             automatic.write(settings.REPLAY.encode())
-        # With this file the server replays also after a clean shutdown, and then begins a new timeline.
+        # This file makes the server replay WAL even after a clean shutdown, and then start a new timeline.
         os.close(_open(data, "recovery.signal"))
 
 

@@ -1,4 +1,7 @@
-"""The WAL archive of a database in the backup repository. Its base backups are the snapshots in recovery points."""
+"""A PostgreSQL WAL archive stored in the cluster's backup repository.
+
+Its base backups are the volume snapshots in recovery points (backups of a whole stack).
+"""
 
 from __future__ import annotations
 
@@ -24,9 +27,10 @@ from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFa
 
 
 class RepositoryArchive(WalArchive):
-    """The names of its backups, as in `Chain.backup`, are the ids of recovery points.
+    """A `WalArchive` in the backup repository, whose backup names (`Chain.backup`) are recovery point ids.
 
-    It reads what `incarnations` have written, by default all. The repository encrypts the objects.
+    It reads the objects written by `incarnations` (current and earlier cluster ids), by default all of them. The
+    repository encrypts the objects.
     """
 
     def __init__(
@@ -56,7 +60,7 @@ class RepositoryArchive(WalArchive):
         return {entry: each.size_bytes for each in await self._list_objects() if (entry := parse_entry(each.name))}
 
     async def _list_snapshots(self) -> list[tuple[RecoveryPoint, VolumeEntry]]:
-        """Newest first for each incarnation."""
+        """Return the volume's snapshots with their recovery points, newest first within each cluster incarnation."""
         return [
             snapshot
             for each in await self._list_incarnations()
@@ -89,11 +93,11 @@ class RepositoryArchive(WalArchive):
     async def remove(self, objects: Iterable[Entry | Damage]) -> None:
         if self._repository.is_append_only:
             return
-        # The WAL of a point whose manifest cannot be read only looks expired.
+        # If a recovery point's manifest is unreadable, its WAL would wrongly appear expired.
         try:
             await self._repository.list_all_points(self._stack)
         except ObjectLost:
-            # A backup is about to write that manifest, or else its survey reports the orphan.
+            # Either a backup is about to write that manifest, or the backup's inventory will report the orphan.
             return
         await super().remove(objects)
 
@@ -101,7 +105,7 @@ class RepositoryArchive(WalArchive):
 def open_archive(
     backups: VolumeBackups, repositories: Repositories, state: State, volume: str, name: str
 ) -> WalArchive:
-    """Return the archive of a volume with one of the names of `list_archives`. Raises StoreError."""
+    """Open a volume's WAL archive by `name`, one of the names from `list_archives`. Raises StoreError."""
     if name in state.backup_schedules:
         return WalArchive(backups, state.backup_schedules[name])
     if name != POLICY_ARCHIVE or state.cluster is None or volume not in state.volumes:

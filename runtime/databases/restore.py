@@ -1,4 +1,8 @@
-"""Makes a copy of a database's volume with the commits up to a given time, from a base backup and the archived WAL."""
+"""Point-in-time recovery for PostgreSQL: build a new volume copy from a base backup and archived WAL.
+
+A *chain* is a base backup with the unbroken WAL that follows it. A *history* is the set of chains from one continuous
+life of the data, and a *span* is the time range that a chain can restore.
+"""
 
 from __future__ import annotations
 
@@ -51,14 +55,14 @@ from runtime.volumes.results import (
 
 _PARALLEL_READS = 4
 _SPARE_BYTES = 512 << 20
-"""What a restore leaves free for the daemon's own files."""
+"""The disk space that a restore leaves free for the daemon's own files."""
 _MOST_FAILURES = 3
-"""After so many failures that no damaged object explains, the other base backups of a schedule are not tried."""
+"""A schedule's remaining base backups are skipped after this many failures that are not due to a damaged object."""
 _LISTED = 5
 
 
 class AttemptFailed(Exception):
-    """One chain could not be restored, and another one may be.
+    """Restoring one chain failed, but another chain may still work.
 
     Attributes:
         is_damage: whether an object is known to be damaged.
@@ -72,7 +76,11 @@ class AttemptFailed(Exception):
 
 
 class Restorer:
-    """All methods raise VolumeError. `find_archivers` returns those of an app's running server, by schedule."""
+    """Serves the peer calls that list restorable time ranges and run point-in-time restores.
+
+    All methods raise VolumeError. `find_archivers` returns the WAL archivers of an app's running server, by backup
+    schedule.
+    """
 
     def __init__(
         self,
@@ -125,7 +133,7 @@ class Restorer:
         return choice
 
     async def list_ranges(self, app: str) -> Ranges:
-        """Handle RANGES."""
+        """Handle the RANGES peer call: list the time ranges to which the database can be restored."""
         survey = await self._survey(app, is_fresh=False)
         choice = await self._choose_latest(app, survey)
         chosen = [each for each in survey.spans if choice and not choice.doubt and each.history.id == choice.history]
@@ -134,7 +142,10 @@ class Restorer:
         return Ranges(ranges, {**survey.explain_locked(survey.spans), **survey.failures})
 
     async def restore(self, request: RestoreRequest) -> Restored:
-        """Handle RESTORE. If a chain fails, those of older base backups and of other schedules are tried."""
+        """Handle the RESTORE peer call: restore the database into a new volume copy.
+
+        If a chain fails, the chains of older base backups and of other schedules are tried.
+        """
         survey = await self._survey(request.app, is_fresh=True, schedule=request.schedule)
         spans, warnings = await self._select_spans(request, survey)
         newest = max(spans, key=lambda each: each.last_s)
@@ -175,7 +186,7 @@ class Restorer:
         raise BackupStoreFailed(f"no base backup could be restored, and nothing was changed: {message}")
 
     async def _select_spans(self, request: RestoreRequest, survey: Survey) -> tuple[list[Span], list[str]]:
-        """Return the readable spans of one history that have the requested time, and warnings about that choice."""
+        """Choose a history, and return its readable spans that cover the requested time, with any warnings."""
         at_s, spans, warnings = request.at_s, survey.spans, list_problems(survey.failures)
         if request.history and not (spans := [each for each in spans if each.history.id == request.history]):
             raise _explain_absence(survey, f"history: the archive has no history {request.history!r}")
@@ -204,7 +215,7 @@ class Restorer:
     async def _restore_chain(
         self, request: RestoreRequest, source: Source, chain: Chain, chunks: Sequence[Chunk]
     ) -> Restored:
-        """Raises AttemptFailed, too."""
+        """Restore one base backup into a new volume copy and replay `chunks`. Also raises AttemptFailed."""
         try:
             facts = await source.archive.read_facts(chain.base)
         except StoreError as error:
@@ -234,12 +245,12 @@ class Restorer:
         return replace(restored, engine_name=copy.name)
 
     def _choose_image(self, name: str, data: DataFacts, facts: BaseFacts) -> tuple[AppSpec, ServerImage | None]:
-        """Return a spec whose image opens a base backup, and that image if the app has another one now."""
+        """Return an app spec whose image can open the base backup, and that image if it is not the current one."""
         state = self._get_state()
         app = state.apps[name]
         if facts.major == data.major:
             return app.spec, None
-        # Only an image that the app has had: the target must not decide what runs here.
+        # Accept only an image that the app has used before: the backup target must not decide what runs here.
         for entry in reversed(app.history):
             if (earlier := state.specs.get((name, entry.revision))) is not None and earlier.image == facts.image:
                 image = read_server_image(earlier, data.volume)
@@ -267,14 +278,20 @@ def _make_range(span: Span, *, is_latest: bool) -> TimeRange:
 
 
 def _covers(survey: Survey, span: Span, at_s: float) -> bool:
-    """A span begins with a whole second, and its base may be up to a second older."""
+    """Return whether the span can restore the time `at_s`.
+
+    A span starts on a whole second, and its base backup may be up to a second older.
+    """
     if span.first_s - 1 < at_s < span.first_s:
         return survey.sources[span.schedule].catalog.find_chain(span.history, at_s) is not None
     return span.first_s <= at_s <= span.last_s
 
 
 def _iterate_candidates(survey: Survey, spans: Sequence[Span], at_s: float | None) -> Iterator[tuple[Source, Chain]]:
-    """Yield the chains that restore a time, newest base first; for the latest time, those that reach furthest first."""
+    """Yield the chains that can restore `at_s`, newest base backup first.
+
+    If `at_s` is None (restore the latest time), the chains that end latest come first.
+    """
 
     def iterate(span: Span) -> Iterator[tuple[Source, Chain]]:
         source = survey.sources[span.schedule]
@@ -288,7 +305,10 @@ def _iterate_candidates(survey: Survey, spans: Sequence[Span], at_s: float | Non
 
 
 def _find_reach_ms(source: Source, chain: Chain, unreadable: set[tuple[str, Chunk]]) -> int:
-    """Return the last time that a chain restores without unreadable WAL; 0 if that is not even a whole second."""
+    """Return the latest time that a chain can restore without reading any `unreadable` WAL.
+
+    Returns 0 if the readable part does not cover even one whole second.
+    """
     reach_ms = 0
     for chunk, until_ms in chain.chunks:
         if (source.schedule, chunk) in unreadable:
@@ -307,7 +327,7 @@ def _list_unread(survey: Survey) -> list[str]:
 
 
 def _explain_absence(survey: Survey, problem: str) -> BackupMissing | BackupStoreFailed:
-    """Say what the archives have instead, and which of them cannot be read."""
+    """Build the error for a failed lookup, listing the available time ranges and the unreadable archives."""
     if survey.failures and not survey.sources:
         return BackupStoreFailed("; ".join(list_problems(survey.failures)))
     readable = [each for each in survey.spans if not each.is_locked][-_LISTED:]
@@ -349,7 +369,10 @@ async def recover(
 
 
 async def fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:
-    """Write the files that a recovery reads, and return its last timeline. Raises AttemptFailed and VolumeError."""
+    """Download WAL chunks into `folder` as files for recovery, and return the last timeline.
+
+    Raises AttemptFailed and VolumeError.
+    """
     needed_bytes = sum(chunk.end - chunk.start for chunk in chunks)
     timeline, waiting, failures = chunks[-1].timeline, iter(chunks), list[Exception]()
 

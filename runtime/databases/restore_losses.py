@@ -1,4 +1,8 @@
-"""Says what a point-in-time restore does not bring back, as far as the live server has such objects."""
+"""Warn about PostgreSQL objects that a point-in-time restore does not bring back.
+
+These are replication slots, subscriptions' progress and the contents of unlogged tables. The live server is queried to
+find out which of them exist.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,10 @@ class Affected(Struct, frozen=True):
 
 
 def describe_losses(found: Affected, *, replaces: bool) -> list[str]:
-    """Return the warnings of a restore. One beside the live database leaves its replication alone. Pure."""
+    """Return the warnings for a restore. Has no side effects.
+
+    A restore that does not replace the live database leaves its slots and subscriptions unaffected.
+    """
     warnings = []
     if replaces and found.slots:
         warnings.append(
@@ -59,7 +66,11 @@ def _join(names: list[str]) -> str:
 async def list_losses(
     connect: Callable[[], AbstractAsyncContextManager[Session]] | None, *, replaces: bool
 ) -> list[str]:
-    """Return the warnings of a restore. `connect` is None if no server runs. A broken server delays no restore."""
+    """Query the live server and return the warnings for a restore.
+
+    `connect` is None if no server is running. The query has a short timeout, so a broken server cannot hold up a
+    restore.
+    """
     found = None
     if connect is not None:
         try:

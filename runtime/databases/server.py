@@ -1,6 +1,7 @@
-"""What the daemon asks of a running PostgreSQL, and changes there. All methods raise QueryFailed and SessionLost.
+"""Query and reconfigure a running PostgreSQL server over SQL, for replication and WAL archiving.
 
-The server reads and writes its own files for this, so the daemon follows no path that a container has chosen.
+All file access is done by the server itself, so the daemon never follows a path that a container controls. All methods
+raise QueryFailed and SessionLost.
 """
 
 from __future__ import annotations
@@ -70,11 +71,11 @@ _OBSERVATION = f"""
 
 
 class Facts(Struct, frozen=True, kw_only=True):
-    """What does not change during a session.
+    """Properties of the server that stay constant during a session.
 
     Attributes:
-        commit_source: where the session's first `synchronous_commit` is from, in the words of `pg_settings`.
-        system: tells the results of one `initdb` from all others.
+        commit_source: the source of the session's initial `synchronous_commit`, as named in `pg_settings`.
+        system: the system identifier, which is unique to one run of `initdb`.
     """
 
     major: int
@@ -98,14 +99,14 @@ class Receiver(Struct, frozen=True, kw_only=True):
 
 
 class Progress(Struct, frozen=True, kw_only=True):
-    """The state of the server's commits.
+    """A snapshot of the server's commit and replication progress.
 
     Attributes:
-        position: up to which the WAL is on the server's disk.
-        standby: the receiver that commits wait for; "" for none.
-        waiters: identify the commits that wait for a standby, all of which are before `position`.
-        obstacle: why no copy can confirm the commits; "" if one can.
-        reload_error: why the server ignores its files at a reload, so that `standby` cannot be changed.
+        position: the WAL position up to which the server has flushed to disk.
+        standby: the name of the receiver that commits wait for; "" for none.
+        waiters: identifiers of the commits waiting for a standby, all of which precede `position`.
+        obstacle: why the server cannot have a synchronous standby; "" if it can.
+        reload_error: the error that makes the server ignore its files on reload, so that `standby` cannot be changed.
     """
 
     position: int
@@ -127,9 +128,10 @@ class _Observation(Struct, frozen=True, kw_only=True):
 
 
 class Moment(Struct, frozen=True, kw_only=True):
-    """The server's clock in Unix seconds, and after that the end of its WAL: on the disk, and with that in memory.
+    """A reading of the server's clock (Unix seconds), followed by a reading of the end of its WAL.
 
-    `transactions` stays the same while none begins or ends that writes.
+    `flushed` is the end of the WAL on disk, and `inserted` also includes the WAL in memory. `transactions` stays the
+    same as long as no writing transaction begins or ends.
     """
 
     at_s: float
@@ -139,7 +141,7 @@ class Moment(Struct, frozen=True, kw_only=True):
 
 
 def explain_unsupported(facts: Facts) -> str:
-    """Return why the server's WAL can be neither confirmed nor archived; "" if it can."""
+    """Return why the server supports neither a synchronous standby nor WAL archiving, or "" if it does."""
     if facts.major < OLDEST_MAJOR:
         return f"it is PostgreSQL {facts.major}, and this needs version {OLDEST_MAJOR} or later"
     return "it is a standby of another server, or is still recovering" if facts.is_standby else ""
@@ -162,10 +164,12 @@ def _render_echo(text: str) -> str:
 
 
 class Server:
-    """`open_other` opens a further session, for statements that take long.
+    """The operations that the daemon performs on a PostgreSQL server through one SQL session.
+
+    `open_other` opens an additional session for long-running statements.
 
     Attributes:
-        configuration: as of the last `observe`.
+        configuration: the server's configuration as of the last `observe`.
     """
 
     def __init__(
@@ -177,14 +181,16 @@ class Server:
         self.configuration = Configuration(running={})
         self._observed_s = 0.0
         self._overrides: dict[Override, tuple[float, float]] = {}
-        """Between which times of the server's clock a session may have begun with each of these."""
+        """For each unsafe override, the interval (by the server's clock) in which a session may have started with
+        it.
+        """
 
     @property
     def busy_s(self) -> float:
         return self._session.busy_s
 
     async def prepare(self) -> None:
-        """Make the session and the server's settings fit for all other methods."""
+        """Set up the session and the server's settings, as the other methods require."""
         # This session's own commits must go through while those of clients wait.
         await self._session.ask("SET synchronous_commit = local")
         await self._run_program("[ ! -L pg_wal ]", "its pg_wal is outside of the data directory")
@@ -202,7 +208,7 @@ class Server:
         return problem
 
     async def release(self) -> None:
-        """Take all that this class has added out of the server."""
+        """Remove the settings, files, replication slots and role that this class added to the server."""
         await self._session.ask("SET synchronous_commit = local")
         await self._write(settings.AUTOMATIC, settings.strip_automatic(await self._read(settings.AUTOMATIC)))
         await self._run_program(f"rm -f {settings.OWN}", "a file cannot be removed")
@@ -235,7 +241,7 @@ class Server:
         return (await self.read_file(path, 0, 1 << 20)).decode(errors="surrogateescape")
 
     async def _write(self, name: str, text: str, *, replaces: str | None = None) -> None:
-        """Replace a file of the data directory, durably. With `replaces`, only if the file still has that text."""
+        """Durably replace a file in the data directory. If `replaces` is given, the file must still have that text."""
         move = f"mv {name}.new {name}"
         if replaces is not None:
             # An ALTER SYSTEM may have come since the file was read. The next `observe` then tries again.
@@ -249,7 +255,7 @@ class Server:
         except QueryFailed as error:
             raise QueryFailed(problem) from error
 
-    # -- confirmation
+    # -- synchronous replication
 
     async def observe(self, standby: str) -> Progress:
         """Return the progress of the server, and of the receiver with the name `standby`."""
@@ -261,7 +267,7 @@ class Server:
         seen = await _select(self._session, f"{_OBSERVATION}, {receiver}", _Observation)
         if not seen.is_included:
             await self._include_own()
-        # `prepare` has hidden the source, but not the value.
+        # `prepare` has masked the source of this setting, but not its initial value.
         running = seen.configuration.running
         level = replace(running["synchronous_commit"], source=self.facts.commit_source)
         self.configuration = found = replace(seen.configuration, running={**running, "synchronous_commit": level})
@@ -276,7 +282,10 @@ class Server:
         )
 
     async def _explain_lingering(self, overrides: Collection[Override], at_s: float) -> str:
-        """Name a session that has kept the `synchronous_commit` which its role or database had at its login."""
+        """Describe a session that still uses an unsafe `synchronous_commit` override that was since removed.
+
+        A session keeps the value that its role or database had at login. Returns "" if there is no such session.
+        """
         for override in overrides:
             if not override.is_safe:
                 self._overrides[override] = self._overrides.get(override, (self._observed_s,))[0], math.inf
@@ -298,27 +307,27 @@ class Server:
         return problem
 
     async def acknowledge(self, waiters: Collection[str]) -> None:
-        """End the wait of these commits. They succeed, and their clients get a warning."""
+        """Cancel these commits' wait for the standby. The commits succeed, and their clients get a warning."""
         keys = ", ".join(map(quote, waiters))
         await self._session.ask(f"SELECT pg_cancel_backend(pid) FROM {_WAITERS} AND {_WAITER} IN ({keys})")
 
     async def require(self, standby: str) -> None:
-        """Let commits wait for the receiver of that name, also after a restart; with "" for none."""
+        """Persistently set the synchronous standby that commits wait for. "" means none."""
         await self._write(settings.OWN, settings.render_own(standby))
         await self._include_own()
 
     async def settle(self) -> None:
-        """Return when every commit that begins later follows the last `require`."""
+        """Wait until the last `require` is in effect for all future commits."""
         # Sessions learn of the setting from the checkpointer, which reads it before it begins a checkpoint.
         try:
             async with self._open_other() as other:
                 await other.ask("CHECKPOINT", timeout_s=math.inf)
         except* SessionLost as errors:
-            # The first session may well go on, and the archive with it.
+            # The main session may still work, and WAL archiving with it.
             raise QueryFailed(f"Hivemind cannot log in: {describe_first(errors)}") from errors
 
     async def admit(self, stream_id: str) -> str:
-        """Let a receiver connect, with a slot that is named after its stream. Returns its new password."""
+        """Set up the role, HBA rule and replication slot for a stream's receiver, and return its new password."""
         password, slot = secrets.token_hex(24), f"{STREAM_SLOTS}{stream_id}"
         verb = "ALTER" if await self._session.ask(f"SELECT 1 FROM pg_roles WHERE rolname = '{ROLE}'") else "CREATE"
         await self._session.ask("SET password_encryption = 'scram-sha-256'")
@@ -336,20 +345,25 @@ class Server:
         return password
 
     async def dismiss(self) -> None:
-        """Disconnect all receivers, and keep no WAL for them."""
+        """Disconnect all WAL receivers and drop their replication slots."""
         await self.drop_slots(STREAM_SLOTS)
 
     # -- slots
 
     async def _find_slot(self, name: str) -> int | None:
-        """Return the position from which the slot keeps the WAL; None if it is missing, or has passed the limit."""
+        """Return the WAL position that the slot retains from, or None if it is missing or has exceeded the size
+        limit.
+        """
         text = await self._session.ask(
             f"SELECT restart_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = '{name}' AND wal_status <> 'lost'"
         )
         return int(text) if text.isdigit() else None
 
     async def provide_slot(self, name: str) -> int:
-        """Return the position from which the slot keeps the WAL. A new one begins at the last checkpoint."""
+        """Create the replication slot if needed, and return the position from which it retains WAL.
+
+        A new slot starts at the last checkpoint.
+        """
         if (position := await self._find_slot(name)) is None:
             await self.drop_slots(name)
             await self._session.ask(f"SELECT pg_create_physical_replication_slot('{name}', true)")
@@ -383,7 +397,10 @@ class Server:
         return await _select(self._session, columns, Moment)
 
     async def commit_mark(self) -> None:
-        """Commit a transaction that changes nothing. A recovery knows its target time only by a later commit."""
+        """Commit a no-op transaction as a time marker in the WAL.
+
+        Recovery can tell that it has reached its target time only when it sees a later commit.
+        """
         await self._session.ask("SELECT pg_logical_emit_message(true, 'hivemind', '')")
 
     async def measure_size(self) -> int:
@@ -392,7 +409,7 @@ class Server:
             return int(await other.ask("SELECT sum(pg_database_size(oid))::bigint FROM pg_database"))
 
     async def has_tables(self) -> bool:
-        """Return whether any database has a table of its users. The files of `initdb` have numbers below 16384."""
+        """Return whether any database has a user table. The files that `initdb` creates are numbered below 16384."""
         files = "pg_database, pg_ls_dir('base/' || oid, true, false) AS file"
         return bool(
             await self._session.ask(f"SELECT 1 FROM {files} WHERE substring(file, '^[0-9]+')::bigint >= 16384 LIMIT 1")

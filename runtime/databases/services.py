@@ -1,4 +1,8 @@
-"""What the API asks of a database's node, and that node of its mirrors. All calls raise VolumeError."""
+"""Peer calls and messages for managed PostgreSQL databases.
+
+The API makes these calls to a database's node, and that node makes them to its mirrors (the nodes with a replica of its
+volume). All calls raise VolumeError.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +19,14 @@ _RESTORE_S = 7 * 86400.0
 
 
 class ArchiveStatus(Struct, frozen=True, kw_only=True):
-    """The archive of one schedule.
+    """The status of WAL archiving to one backup schedule's target.
 
     Attributes:
-        until_s: up to which Unix time the target has all commits; None until it has a base backup for them.
-        pending_bytes: the WAL that the target lacks.
-        problem: why the last attempt has failed.
-        lag_s: the age of the oldest commit that the target may lack; None while no WAL is due, as in a first backup.
+        until_s: the Unix time up to which the target has all commits; None until it has a base backup for them.
+        pending_bytes: the amount of WAL not yet archived.
+        problem: why the last attempt failed.
+        lag_s: the age of the oldest commit that may not be archived yet; None while no WAL is due, as in a first
+            backup.
     """
 
     until_s: float | None = None
@@ -31,14 +36,15 @@ class ArchiveStatus(Struct, frozen=True, kw_only=True):
 
 
 class ServerStatus(Struct, frozen=True, kw_only=True):
-    """What a node has last seen of a running server.
+    """The replication and archiving status of a running server, as last observed by its node.
 
     Attributes:
-        commits: `unknown` until the node has a session. They are `confirmed` by the receiver of the stream with the id
-            `stream`, acknowledged `alone`, or `waiting` for a receiver.
-        lag_bytes: the WAL that the receiver lacks.
-        problem: why the commits are not confirmed.
-        archives: by the key of the schedule.
+        commits: `confirmed` if commits are replicated to the receiver of the stream with the id `stream`, `alone` if
+            they are acknowledged without a standby, or `waiting` if they are blocked on a receiver. `unknown` until the
+            node has a SQL session.
+        lag_bytes: the amount of WAL that the receiver does not have yet.
+        problem: why commits are not confirmed by a standby.
+        archives: the archiving status, by backup schedule key.
     """
 
     commits: Literal["unknown", "confirmed", "alone", "waiting"] = "unknown"
@@ -49,13 +55,13 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
 
 
 class TimeRange(Struct, frozen=True, kw_only=True):
-    """Unix seconds, each of which the target of `schedule` can restore.
+    """A range of Unix seconds, any of which can be restored from the backup target of `schedule`.
 
     Attributes:
-        is_present: whether they belong to the data that the volume has now, and not to data that it has replaced.
-        history, line: the `id` and the `line` of their `History`.
-        is_latest: whether a restore of the latest time takes this range.
-        cluster, node, size_bytes: as in the `BaseFacts` of the history's newest base.
+        is_present: whether the range belongs to the volume's current data, rather than to data that was since replaced.
+        history, line: the `id` and the `line` of the range's `History`.
+        is_latest: whether a restore to the latest time would use this range.
+        cluster, node, size_bytes: taken from the `BaseFacts` of the history's newest base backup.
     """
 
     schedule: str
@@ -71,20 +77,23 @@ class TimeRange(Struct, frozen=True, kw_only=True):
 
 
 class Ranges(Struct, frozen=True):
-    """The ranges, oldest first, and by the key of the schedule why a target, or a part of it, cannot be read."""
+    """The restorable time ranges of a database, oldest first.
+
+    `problems` maps a backup schedule's key to the reason why its target, or part of it, cannot be read.
+    """
 
     ranges: list[TimeRange]
     problems: dict[str, str]
 
 
 class RestoreRequest(Struct, frozen=True, kw_only=True):
-    """Asks for a new copy of the volume `into` with the commits of a database up to the Unix time `at_s`.
+    """A request to restore a database to the Unix time `at_s`, as a new copy of the volume `into`.
 
     Attributes:
         at_s: None for the latest time.
-        history, schedule: "" for any.
-        replaces: whether the copy is for the live database.
-        dry_run: whether no copy is made.
+        history, schedule: restrict the restore to this archive history or backup schedule; "" for any.
+        replaces: whether the copy will replace the live database.
+        dry_run: if true, only check the request and make no copy.
     """
 
     app: str
@@ -97,13 +106,13 @@ class RestoreRequest(Struct, frozen=True, kw_only=True):
 
 
 class Restored(Struct, frozen=True, kw_only=True):
-    """A new copy, which the caller must have the cluster record.
+    """The result of a restore: a new volume copy, which the caller must record in the cluster state.
 
     Attributes:
-        directory: as in `DataFacts`.
-        image: opens the data; None if the app's present image does.
-        until_s: for the latest time, up to which Unix time it has all commits.
-        history, origin: the id of the history, and where that is from, in words.
+        directory: the data directory within the volume, as in `DataFacts`.
+        image: the image needed to open the data; None if the app's current image can.
+        until_s: for a restore to the latest time, the Unix time up to which the copy has all commits.
+        history, origin: the id of the archive history that was used, and a description of its origin.
     """
 
     engine_name: str = ""
@@ -119,9 +128,9 @@ class Restored(Struct, frozen=True, kw_only=True):
 
 
 class ReceiveRequest(Struct, frozen=True, kw_only=True):
-    """Asks a mirror to connect a receiver to the server in the task `task_id`.
+    """A request for a mirror to start a WAL receiver and connect it to the server in the task `task_id`.
 
-    `resumes`: whether the mirror must have the earlier WAL of the stream.
+    If `resumes` is true, the mirror must already have the stream's earlier WAL.
     """
 
     app: str
@@ -135,18 +144,18 @@ class ReceiveRequest(Struct, frozen=True, kw_only=True):
 
 
 class TrimRequest(Struct, frozen=True):
-    """Tells a mirror that its copy has the WAL up to `position`."""
+    """Notifies a mirror that its volume replica has the WAL up to `position`, so older segments can be deleted."""
 
     stream: str
     position: int
 
 
 STATUS = Service("database.status", list[str], dict[str, ServerStatus], 2.0, VOLUME_ERRORS)
-"""Takes the keys of apps. Those without a running container on the node are left out."""
+"""Returns the server status for the given app keys. Apps without a running container on the node are omitted."""
 RANGES = Service("database.ranges", str, Ranges, _LISTING_S, VOLUME_ERRORS)
 RESTORE = Service("database.restore", RestoreRequest, Restored, _RESTORE_S, VOLUME_ERRORS)
 RECEIVE = Service("database.receive", ReceiveRequest, NOTHING, 30.0, VOLUME_ERRORS)
-"""Answers once the receiver has logged in."""
+"""Starts a WAL receiver, and responds once it has logged in."""
 TRIM = Service("database.trim", TrimRequest, NOTHING, 10.0, VOLUME_ERRORS)
 WHOLE = Service("database.whole", NOTHING, list[str], 10.0, VOLUME_ERRORS)
-"""Answers with the keys of the databases whose stream goes to the node, and of which it lacks no received WAL."""
+"""Returns the keys of the databases that stream WAL to the node and whose received WAL there has no gaps."""

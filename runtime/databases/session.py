@@ -1,4 +1,7 @@
-"""A session of `psql` in the container of a server. So the daemon needs no network path to it, and no password."""
+"""Run SQL through a `psql` process inside a PostgreSQL server's container.
+
+This way the daemon needs neither a network path to the server nor a password.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +27,11 @@ _LONGEST_ANSWER_BYTES = 8 << 20
 
 
 class SessionLost(Exception):
-    """The server has not started, has stopped, or does not answer. The session is of no more use."""
+    """The server has not started, has stopped, or does not respond. The session can no longer be used."""
 
 
 class QueryFailed(Exception):
-    """The server has refused a statement, or its answer is not as expected."""
+    """The server rejected a statement, or returned an unexpected response."""
 
 
 def describe_first(error: BaseException) -> str:
@@ -39,12 +42,12 @@ def describe_first(error: BaseException) -> str:
 
 
 def quote(text: str) -> str:
-    """Return a string literal of SQL."""
+    """Quote `text` as a SQL string literal."""
     return "'" + text.replace("'", "''") + "'"
 
 
 class Session:
-    """Several tasks may share it, and each may be cancelled at any time."""
+    """A `psql` session. Several trio tasks may share it, and any of them may be cancelled at any time."""
 
     def __init__(self, stream: ExecStream) -> None:
         self._stream = stream
@@ -56,7 +59,7 @@ class Session:
 
     @property
     def busy_s(self) -> float:
-        """For how long the present statement has been without a response."""
+        """How long the current statement has been waiting for a response."""
         return 0.0 if self._asked_s is None else trio.current_time() - self._asked_s
 
     async def ask(self, statement: str, *, timeout_s: float = ANSWER_S) -> bytes:
@@ -83,7 +86,7 @@ class Session:
         return rows.removesuffix(b"\n")
 
     async def read_answers(self) -> None:
-        """Run until `psql` ends."""
+        """Read the output of `psql` and pass each response to `ask`, until `psql` exits."""
         output, stderr = bytearray(), StderrTail()
         with self._send_answer:
             try:

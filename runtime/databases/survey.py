@@ -1,4 +1,8 @@
-"""Reads which histories and times the archives of a database have, in the targets of all its schedules."""
+"""Take inventory of a database's WAL archives: which histories and time ranges can be restored.
+
+Each backup schedule has its own archive in its backup target. A *history* is the base backups and WAL from one
+continuous life of the data, and a *span* is a restorable time range within a history.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +27,13 @@ log = structlog.get_logger()
 
 _FLUSH_S = 60.0
 _FACTS_S = 10.0
-"""How long a list of ranges waits for their origins. It must also come while the target hangs."""
+"""The timeout for reading base backup metadata when listing ranges, so that a hung target cannot block the list."""
 _MOST_CACHED_FACTS = 1000
 
 
 @dataclass(frozen=True)
 class Source:
-    """The archive in the target of one schedule."""
+    """One backup schedule's WAL archive, with its catalog."""
 
     schedule: str
     archive: WalArchive
@@ -38,7 +42,10 @@ class Source:
 
 @dataclass
 class Survey:
-    """`sources` and `failures` are by the key of the schedule. `spans` has those of all sources, oldest first."""
+    """The inventory of all of a database's WAL archives.
+
+    `sources` and `failures` are keyed by backup schedule. `spans` holds the spans of all sources, oldest first.
+    """
 
     namespace: str
     sources: dict[str, Source] = field(default_factory=dict)
@@ -46,7 +53,7 @@ class Survey:
     spans: list[Span] = field(default_factory=list)
 
     def explain_locked(self, spans: Iterable[Span]) -> dict[str, str]:
-        """Return by schedule which of `spans` its passphrase does not open, and the remedy."""
+        """For each schedule whose passphrase cannot decrypt some of `spans`, describe the problem and the remedy."""
         locked, problems = [each for each in spans if each.is_locked], {}
         for name in sorted({each.schedule for each in locked}):
             times = ", ".join([describe_times(each) for each in locked if each.schedule == name][-3:])
@@ -69,7 +76,7 @@ def describe_times(span: Span) -> str:
 
 
 def describe_origin(span: Span) -> str:
-    """Return the history of a span, and where it is from as far as that is known."""
+    """Describe a span's history for users, including its origin where known."""
     parts, facts = ["the current data"] if span.is_present else [], span.facts
     if facts is not None and facts.cluster:
         parts.append(f"node {facts.node[:64]} of cluster {facts.cluster[:64]}")
@@ -97,10 +104,10 @@ class Surveyor:
         line: str | None,
         is_fresh: bool,
     ) -> Survey:
-        """`line` is that of the volume's present data.
+        """Read the archives of `schedules` in parallel and return their inventory.
 
-        With `is_fresh`, running archivers first send the newest commits. Otherwise their targets are not listed again,
-        since that may take a minute.
+        `line` is the lineage of the volume's current data. With `is_fresh`, running archivers first upload the newest
+        commits. Otherwise their cached listings are used, because listing a target may take a minute.
         """
         survey = Survey(namespace)
 
@@ -140,7 +147,10 @@ class Surveyor:
         return source, spans
 
     async def _read_facts(self, source: Source, history: History, deadline_s: float) -> BaseFacts | None:
-        """Return those of the newest base that has readable ones. A restore reports the others, if it needs them."""
+        """Return the metadata of the newer readable one of the history's last two base backups, or None.
+
+        Read errors are only logged here. A restore reports them if it needs that base backup.
+        """
         if len(self._facts) > _MOST_CACHED_FACTS:
             self._facts.clear()
         for base in list(await trio.to_thread.run_sync(source.catalog.map_bases, history))[:-3:-1]:

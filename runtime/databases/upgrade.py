@@ -1,6 +1,7 @@
-"""Runs the stages of a major upgrade on the node of the database's volume, and records their results.
+"""Run the stages of a PostgreSQL major upgrade on the node that holds the database's volume.
 
-The check is a whole conversion of a snapshot, while the app runs.
+The stages are the check, the conversion and the first start, and each result is recorded in the cluster state. The
+check is a complete trial conversion of a snapshot, while the app keeps running.
 """
 
 from __future__ import annotations
@@ -42,7 +43,9 @@ log = structlog.get_logger()
 
 _POLL_S = 0.25
 _SPARE_BYTES = 512 << 20
-"""What a check needs beyond twice the data before it loads the rows: the live server shares the pool."""
+"""The free space, beyond twice the data size, that a check needs to load rows: the live server shares the storage
+pool.
+"""
 
 
 class Upgrader:
@@ -65,7 +68,7 @@ class Upgrader:
         self._converter = converter
 
     async def run(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
-        """Do the present stage of an upgrade, and record its result. After a restart it begins again."""
+        """Run the upgrade's current stage and record its result. After a daemon restart, the stage starts over."""
         log.info("database_upgrade_stage", app=app, stage=upgrade.stage, image=upgrade.to.image)
         if upgrade.start is not None:
             await self._watch_start(app, data, upgrade, upgrade.start)
@@ -114,14 +117,17 @@ class Upgrader:
         await self._record(PassUpgradeCheck(app, upgrade.id, message, warnings))
 
     def _refuse_other_users(self, app: str, data: DataFacts) -> None:
-        """They would keep the conversion from starting, after the database was stopped for it."""
+        """Raise DatabaseFailed if other apps mount the volume.
+
+        They would block the conversion after the database had already been stopped for it.
+        """
         users = list_active_users(self._fsm.state, data.volume)
         if others := sorted({short(task.app) for task in users if task.app != app}):
             raise DatabaseFailed(f"volume {short(data.volume)} is also mounted by {', '.join(others)}: stop that first")
 
     async def _convert(self, app: str, data: DataFacts, upgrade: MajorUpgrade) -> None:
         def has_stopped() -> bool:
-            # A replica stays wanted until the leader has stopped it, which it does for an app with dependents.
+            # A replica stays desired until the leader stops it, which it does for an app with dependents.
             return all(task.app != app for task in list_active_users(self._fsm.state, data.volume))
 
         await self._fsm.watch.wait_until(has_stopped)
@@ -143,7 +149,7 @@ class Upgrader:
             await self._record(finish)
 
     async def _watch_start(self, app: str, data: DataFacts, upgrade: MajorUpgrade, start: FirstStart) -> None:
-        """Return once the upgrade is completed or rolled back."""
+        """Watch the first start of the new version until the upgrade is completed or rolled back."""
         began_s = trio.current_time()
         while app in self._fsm.state.apps:
             state, waited_s = self._fsm.state, trio.current_time() - began_s
@@ -182,7 +188,7 @@ class Upgrader:
             return None
 
     async def _explain(self, tasks: list[Task], problem: str) -> str:
-        """Return `problem` with the replica's status and the end of its log."""
+        """Append the replica's status and the tail of its log to `problem`."""
         if not tasks:
             return problem
         status = tasks[0].status

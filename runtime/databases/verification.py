@@ -1,7 +1,8 @@
-"""Reads a schedule's WAL archive back, so that damage is found before a restore needs the objects.
+"""Verify a backup schedule's WAL archive by reading it back, to find damage before a restore needs it.
 
-Each range is proved by its first base backup and all of its WAL, and by the newest base, which restores try first.
-Other bases only make restores faster. What cannot be read gets a `Damage`, which takes it out of the ranges.
+For each restorable time range, the first base backup and all WAL are read. So is the newest base backup, which restores
+try first. Other base backups only speed up restores and are skipped. A damaged object gets a `Damage` marker, which
+removes it from the restorable ranges.
 """
 
 from __future__ import annotations
@@ -33,13 +34,14 @@ async def verify_archive(
     archiver: Archiver | None,
     skipped: Iterable[Entry] = (),
 ) -> None:
-    """Check the histories that the schedule has written. `line` is that of the volume's present data.
+    """Verify the histories that the schedule has written to its archive.
 
-    The `skipped` objects must exist, but are not read.
+    `line` is the lineage of the volume's current data. The `skipped` objects must exist, but are not read.
 
     Raises:
-        ArchiveRefused: objects are damaged or missing. A running archiver then repairs what it can, and orders a base.
-        StoreError, VolumeError: the target cannot be read.
+        ArchiveRefused: objects are damaged or missing. A running archiver then repairs what it can, and requests a new
+            base backup.
+        StoreError, VolumeError: the backup target cannot be read.
     """
     problems = []
     if archiver is not None:
@@ -66,7 +68,7 @@ async def _flush(archiver: Archiver) -> None:
 
 
 class _Reader:
-    """Reads each needed object once.
+    """Reads each archive object that needs verifying, once, and marks the damaged objects.
 
     Attributes:
         problems: a sentence for each object that was found damaged.
@@ -83,7 +85,7 @@ class _Reader:
         return [each for each in histories if each.owner == self._archive.owner and await self._archive.can_read(each)]
 
     async def read_all(self) -> Catalog:
-        """Return the catalog, once all that it offers has been read."""
+        """Read every object that the restorable ranges depend on, and return the final catalog."""
         catalog = await self._archive.read_catalog()
         if await self._revive(catalog):
             catalog = await self._archive.read_catalog()
@@ -96,19 +98,19 @@ class _Reader:
                 failure = failure or await self._read_each(catalog, entries, readers)
             if failure is None and len(self.problems) == found:
                 return catalog
-            # Without the damaged objects, others may be needed. And one that cannot be read may just have expired.
+            # With the damaged objects excluded, others may be needed. And an unreadable object may simply have expired.
             catalog = await self._archive.read_catalog()
             if failure is not None and _exists(catalog, failure[0]):
                 raise failure[1]
 
     async def _revive(self, catalog: Catalog) -> bool:
-        """Remove the marks of objects that have been repaired. Returns whether there were any."""
+        """Remove the damage markers of objects that are readable again, and return whether there were any."""
         own, repaired = await self.list_own(catalog), []
         for entry in (each for each in catalog.damaged if each.history in own and not _is_gap(each)):
             try:
                 await self._read(catalog, entry)
             except (StoreError, VolumeError):
-                continue  # It keeps its mark, and has been reported before.
+                continue  # The object keeps its marker, and was reported earlier.
             self._done.add(entry)
             repaired.append(Damage(entry))
         await self._archive.remove(repaired)
@@ -117,7 +119,10 @@ class _Reader:
     async def _read_each(
         self, catalog: Catalog, entries: Iterable[Entry], readers: int
     ) -> tuple[Entry, Exception] | None:
-        """Mark the damaged ones. Returns the first one that fails in another way, with its error."""
+        """Read `entries` with `readers` parallel tasks, marking the damaged objects.
+
+        Returns the first entry that fails for another reason, with its error, or None.
+        """
         waiting, failures = iter(entries), list[tuple[Entry, Exception]]()
 
         async def read() -> None:
@@ -163,7 +168,10 @@ def _is_gap(entry: Entry) -> bool:
 
 
 def _list_needed(catalog: Catalog, histories: Iterable[History]) -> list[Entry]:
-    """Return the objects that prove the ranges, the newest of each history first. Forks have only their names."""
+    """Return the objects to read to verify the restorable ranges, each history's newest first.
+
+    Timeline forks are not included, because their names are their only content.
+    """
     needed: list[Entry] = []
     for history in histories:
         newest = next(catalog.iterate_chains_to(history, None), None)
@@ -173,9 +181,10 @@ def _list_needed(catalog: Catalog, histories: Iterable[History]) -> list[Entry]:
 
 
 def _list_gaps(catalog: Catalog, history: History, is_present: bool) -> list[tuple[Chunk, str]]:
-    """Return the places at which WAL is missing, each with a sentence.
+    """Return the gaps in a history's WAL, each with a message.
 
-    A gap that has a mark was reported before. It still counts if no base backup of the present data follows it.
+    A gap with a damage marker was reported earlier. It is returned again only if it is in the current data and no base
+    backup follows it.
     """
     chains, ends = catalog.list_chains(history), catalog.map_ends(history)
     marked = [each for each in catalog.damaged if isinstance(each, Chunk) and each.history == history]

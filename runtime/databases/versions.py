@@ -1,7 +1,7 @@
-"""Keeps the image of a database from starting on the data of another major version.
+"""Prevent a PostgreSQL image from starting on data of a different major version.
 
-Such a server refuses to start. But since version 18 the official image has a data directory for each version, so that
-it could also begin with an empty one beside the data.
+Such a server normally refuses to start. But since version 18 the official image has a separate data directory for each
+version, so it could instead silently start with an empty directory next to the existing data.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _MOST_FOLDERS = 20
 
 
 def locate_in_volume(spec: AppSpec, path: str) -> tuple[str, str] | None:
-    """Return the volume that has a path of the container, and the path from its root; None if no volume has it."""
+    """Map a container path to `(volume name, path within the volume)`, or None if it is not in a volume."""
     path = posixpath.normpath(path)
     places = {posixpath.normpath(each.mount_path): each for each in spec.volumes}
     others = [posixpath.normpath(each.mount_path) for mounts in (spec.binds, spec.scratch) for each in mounts]
@@ -39,7 +39,7 @@ def locate_in_volume(spec: AppSpec, path: str) -> tuple[str, str] | None:
 
 
 async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -> None:
-    """Raise InvalidSpec if the image, by its variable PG_MAJOR, has another major version than the spec's data."""
+    """Raise InvalidSpec if the image's PG_MAJOR differs from the major version of the data in the app's volumes."""
     major = image.env.get("PG_MAJOR", "")
     if not major.isdecimal():
         return
@@ -56,7 +56,7 @@ async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -
 
 
 def _describe_added(spec: AppSpec, of_image: int, of_data: int) -> str:
-    """Return the error for an added database, whose image is a setting of its stack."""
+    """Return the mismatch message for a database from `hivemind database add`, whose image is a stack setting."""
     name = short(spec.name)
     return (
         f"{spec.image} is PostgreSQL {of_image}, and the data of {name} is of version {of_data}: choose an image of"

@@ -1,4 +1,4 @@
-"""Measures for how long the commits of a server have been waiting for a standby."""
+"""Track how long a PostgreSQL server's commits have been waiting for a synchronous standby."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ class Waiters:
         self._since_s: dict[str, float] = {}
 
     def note(self, waiters: Iterable[str]) -> None:
-        """Take the commits that wait now, each by a key that no other commit has."""
+        """Record the set of commits that are waiting now, each identified by a unique key."""
         now_s = trio.current_time()
         self._since_s = {key: self._since_s.get(key, now_s) for key in waiters}
 
     @property
     def longest_s(self) -> float:
-        """The time since the oldest of them was first seen. It grows while nobody can look again."""
+        """How long ago the oldest waiting commit was first seen. This keeps growing if polling stops."""
         return trio.current_time() - min(self._since_s.values()) if self._since_s else 0.0
 
     def list_older(self, age_s: float) -> list[str]:

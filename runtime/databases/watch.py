@@ -1,4 +1,9 @@
-"""The work for one running server: the report of its data, its confirmation or the fallback, and its archivers."""
+"""Supervise one running PostgreSQL server from its node.
+
+This reports the server's data to the cluster, runs its WAL archivers, and maintains its synchronous standby
+(`Confirmation`). While the daemon has no usable SQL session, `Fallback` runs instead, so that commits do not stay
+blocked.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +48,7 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 LOGIN_TEST_S = 30.0
-"""How often a new login is tested. The session outlives a change of the password, but not a restart."""
+"""How often a fresh login is tested. The open session survives a password change, but not a restart."""
 _LOGIN_AGAIN_S = 5.0
 _TICK_S = 1.0
 _LOCK_FILE_S = 5.0
@@ -53,7 +58,7 @@ _UNSEEN = "the daemon does not see the server's processes, so it could not relea
 
 
 class WatchDeps(Struct, frozen=True, kw_only=True):
-    """What the watches of all servers on a node share. See `ConfirmationDeps`."""
+    """The dependencies shared by all server supervisors on a node. See `ConfirmationDeps`."""
 
     fsm: StateMachine
     proposer: Proposer
@@ -66,15 +71,15 @@ class WatchDeps(Struct, frozen=True, kw_only=True):
 
 
 class _Unfit(Exception):
-    """The server cannot be protected as it is; the text says why."""
+    """The server, as configured, cannot be replicated or archived. The message gives the reason."""
 
 
 class _Postponed(Exception):
-    """The next attempt may succeed, so commits that are to wait for a copy go on waiting; the text says why."""
+    """A temporary failure, during which commits that require a standby keep waiting. The message gives the reason."""
 
 
 class ServerWatch:
-    """Lasts as long as one run of the container `engine_id`."""
+    """The supervisor of the server in the container `engine_id`. It is replaced when the container restarts."""
 
     def __init__(self, task: Task, spec: AppSpec, engine_id: str, deps: WatchDeps) -> None:
         self.task_id = task.id
@@ -94,7 +99,7 @@ class ServerWatch:
         self._confirmation: Confirmation | None = None
         self._server: Server | None = None
         self._turn = trio.Lock()
-        """Keeps a confirmation from starting in the middle of a step of the fallback."""
+        """Prevents `Confirmation` from starting in the middle of a `Fallback` step."""
         self._attempt = trio.CancelScope()
         self._cause: Cause = "connecting"
         self._problem = _STARTING
@@ -115,7 +120,10 @@ class ServerWatch:
         return replace(own or ServerStatus(problem=self._problem), archives=self.archiving.status)
 
     async def run(self) -> None:
-        """Run until cancelled, or until an app that is no longer a database has been released."""
+        """Supervise the server until cancelled.
+
+        If the app is no longer a managed database, this returns once Hivemind's settings are removed from the server.
+        """
         async with trio.open_nursery() as nursery:
             if self._spec.database is not None:
                 nursery.start_soon(self._keep_alerts)
@@ -133,7 +141,7 @@ class ServerWatch:
             nursery.cancel_scope.cancel()
 
     async def _try_to_attend(self) -> bool:
-        """Return whether `_attend` has returned. However it ends, the fallback then has the server."""
+        """Run `_attend` once, and return whether it returned normally. Either way, `Fallback` then takes over."""
         has_returned = is_unfit = is_lost = False
         problem = "the server does not respond"
         try:
@@ -150,13 +158,17 @@ class ServerWatch:
             had_session, self._confirmation, self._server = self._confirmation is not None, None, None
         if problem != self._problem and not has_returned:
             log.info("database_not_attended", app=self._app, reason=problem)
-        # A session that has ended is no reason to withdraw anything, if the next one follows at once.
+        # A closed session is no reason to turn off replication if the next session follows immediately.
         has_failed = not (had_session and (has_returned or is_lost)) and bool(await self._postmaster.inspect())
         self._cause, self._problem = "unfit" if is_unfit else "failed" if has_failed else "connecting", problem
         return has_returned
 
     async def _attend(self) -> None:
-        """Return when the facts about the data have changed, or the server is released."""
+        """Open a SQL session and run replication and archiving through it.
+
+        Returns when the facts about the server's data change, or after removing Hivemind's settings from a server that
+        is no longer managed.
+        """
         connect = partial(open_session, self._deps.engine, self._engine_id, await self._find_data_directory())
         async with connect() as session:
             facts = await read_facts(session)
@@ -183,10 +195,10 @@ class ServerWatch:
                 await self.archiving.keep_archivers(server, data, partial(self._describe_data, facts))
                 nursery.cancel_scope.cancel()
 
-    # -- preconditions of both the confirmation and the archive
+    # -- preconditions of both synchronous replication and archiving
 
     async def _find_data_directory(self) -> str:
-        """Return the server's data directory in its container, which settings can move away from PGDATA; or ""."""
+        """Return the server's data directory in its container, or "" if unknown. It may differ from PGDATA."""
         await self._attach()
         with trio.move_on_after(_LOCK_FILE_S):
             while self._postmaster.is_attached:
@@ -214,7 +226,7 @@ class ServerWatch:
     async def _check(self, server: Server) -> None:
         if problem := explain_no_slots(server.configuration):
             await self._give_up(server, problem)
-        # Archivers go on with incomplete base backups, and show this problem.
+        # Archivers continue with incomplete base backups, and report this problem.
         self._problem = explain_incomplete(server.configuration)
 
     async def _keep_checking(self, server: Server) -> None:
@@ -223,7 +235,10 @@ class ServerWatch:
             await self._check(server)
 
     async def _give_up(self, server: Server, problem: str) -> None:
-        """Raise _Unfit. Slots that nobody advances would fill the disk, or keep the server from starting."""
+        """Drop Hivemind's replication slots and raise `_Unfit`.
+
+        Slots that nobody advances would fill the disk, or prevent the server from starting.
+        """
         await server.drop_slots(PREFIX)
         raise _Unfit(problem)
 
@@ -231,11 +246,11 @@ class ServerWatch:
         failure = ""
         while True:
             await trio.sleep(_LOGIN_AGAIN_S if failure and not self._login_problem else LOGIN_TEST_S)
-            # One failure may be a peak of connections, or the server's shutdown.
+            # A single failure may be due to a connection spike or a server shutdown.
             earlier, failure = failure, await server.test_login()
             self._login_problem = earlier and failure
 
-    # -- without a confirmation
+    # -- while `Confirmation` is not running
 
     def _make_fallback(self) -> Fallback:
         return Fallback(self._app, self._postmaster, self._record, self._has_engine)
@@ -264,11 +279,11 @@ class ServerWatch:
             if self._confirmation is None:
                 await self._fallback.step(self._cause, _NO_LOGIN if self._problem == _STARTING else self._problem)
 
-    # -- the record of the data
+    # -- the cluster's record of the data
 
     async def _release(self, server: Server) -> None:
         fsm = self._deps.fsm
-        # Until the deployment is through, it may return to a spec with `database`.
+        # Until the deployment finishes, it may roll back to a spec with `database`.
         await fsm.watch.wait_until(lambda: (app := fsm.state.apps.get(self._app)) is None or not app.spec.database)
         await server.release()
         attempt = await try_command(self._deps.proposer, ForgetDatabase(self._app))
@@ -334,7 +349,7 @@ class ServerWatch:
             confirmation, fallback = self._confirmation, self._fallback
             is_current = self._server is not None and self._server.busy_s <= STALL_S
             blocked_s = (confirmation.waiters if confirmation and is_current else fallback.waiters).longest_s
-            # The image's first server accepts no login for as long as it makes the first database.
+            # On first boot, the image's temporary server accepts no login while it creates the first database.
             database = self._deps.fsm.state.databases.get(self._app)
             is_new = self._cause == "connecting" and (database is None or database.data is None)
             is_serving = confirmation is not None or (fallback.status is not None and not is_new)

@@ -1,4 +1,8 @@
-"""Runs the functions of workbench.sh in containers of a database's image, on copies of its volume."""
+"""Run offline PostgreSQL maintenance steps (for restores and upgrades) in helper containers.
+
+Each step is a shell function in workbench.sh. It runs in a container of the database's image, on a copy of the
+database's volume.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ _LOG_LINES = 20
 
 
 def locate(directory: str) -> str:
-    """Return the path in a container of a directory of the volume."""
+    """Return the path, inside a helper container, of a directory in the volume."""
     return f"{VOLUME}/{directory}" if directory else VOLUME
 
 
@@ -41,7 +45,10 @@ def mount_copy(engine_name: str) -> Mount:
 
 
 class Bench:
-    """A container for the functions of workbench.sh. `mounts` and `variables` are those that the functions use."""
+    """A running helper container in which the functions of workbench.sh can be called.
+
+    `mounts` and `variables` are the mounts and environment variables that those functions use.
+    """
 
     def __init__(self, engine: Engine, engine_id: str, mounts: Sequence[Mount], variables: Mapping[str, str]) -> None:
         self.mounts = mounts
@@ -50,7 +57,7 @@ class Bench:
         self._variables = {"VOLUME": VOLUME, "WORK": _WORK, **variables}
 
     async def run(self, function: str, user: str, **variables: str) -> str:
-        """Call a function as `user`, and return its output. Raises DatabaseFailed."""
+        """Call a function of workbench.sh as `user`, and return its output. Raises DatabaseFailed."""
         script = build_script(function)
         output, stderr, env = b"", StderrTail(), {**self._variables, **variables}
         with translate_errors():
@@ -66,18 +73,18 @@ class Bench:
         return output.decode(errors="replace")
 
     async def is_running(self) -> bool:
-        """Raises DatabaseFailed."""
+        """Return whether the container is still running. Raises DatabaseFailed."""
         with translate_errors():
             return (await self._engine.inspect(self._engine_id)).status == "running"
 
     async def explain(self, problem: str) -> str:
-        """Return `problem` with the end of the container's log. Raises DatabaseFailed."""
+        """Append the tail of the container's log to `problem`. Raises DatabaseFailed."""
         with translate_errors():
             return await explain_by_log(self._engine, self._engine_id, problem)
 
 
 class Workbench:
-    """`root` is a directory of this node for the files that containers share."""
+    """Creates the helper containers and their shared work directories, which are under `root` on this node."""
 
     def __init__(self, helpers: Helpers, root: Path) -> None:
         self._helpers = helpers
@@ -85,7 +92,7 @@ class Workbench:
         self._in_use: set[str] = set()
 
     async def clear(self) -> None:
-        """Remove what an earlier daemon has left. Raises DatabaseFailed."""
+        """Remove containers and work directories left by an earlier run of the daemon. Raises DatabaseFailed."""
         with translate_errors():
             if await trio.to_thread.run_sync(self._root.exists):
                 await self._helpers.remove_all(lambda key: key.startswith(_BENCH) and key not in self._in_use)
@@ -94,7 +101,7 @@ class Workbench:
                         await trio.to_thread.run_sync(remove_tree, Path(folder))
 
     async def ensure_image(self, app: AppSpec) -> None:
-        """Raises DatabaseFailed."""
+        """Pull the app's image if it is missing. Raises DatabaseFailed."""
         with translate_errors():
             await self._helpers.ensure_image(app)
 
@@ -122,7 +129,10 @@ class Workbench:
                     await trio.to_thread.run_sync(remove_tree, Path(folder))
 
     def open(self, app: AppSpec, engine_name: str, work: Path, **variables: str) -> AbstractAsyncContextManager[Bench]:
-        """Yield a container with the image and limits of `app`, and the copy `engine_name`. Raises DatabaseFailed."""
+        """Yield a helper container with the image and limits of `app` that mounts the volume copy `engine_name`.
+
+        Raises DatabaseFailed.
+        """
         return self.open_with(app, [mount_copy(engine_name)], work, variables)
 
     def open_with(
@@ -133,7 +143,7 @@ class Workbench:
         variables: Mapping[str, str],
         like: ContainerSpec | None = None,
     ) -> AbstractAsyncContextManager[Bench]:
-        """As `open`, with `mounts` in place of the copy. It also gets the mounts and the environment of `like`."""
+        """Like `open`, but with `mounts` instead of the volume copy, plus the mounts and environment of `like`."""
         container = ContainerSpec(
             name="",
             image="",
@@ -149,7 +159,7 @@ class Workbench:
     def open_beside(
         self, other: Bench, app: AppSpec, container: ContainerSpec, **variables: str
     ) -> AbstractAsyncContextManager[Bench]:
-        """Yield `container`, which runs its own command, with the copy and the work directory of `other`."""
+        """Start and yield `container`, with its own command, sharing the volume copy and work directory of `other`."""
         return self._start(app, container, other.mounts, variables)
 
     @asynccontextmanager
@@ -173,7 +183,7 @@ def build_script(function: str) -> str:
 
 
 async def explain_by_log(engine: Engine, engine_id: str, problem: str) -> str:
-    """Return `problem` with the errors, or else the last lines, in a container's log. Raises EngineError."""
+    """Append the errors in a container's log, or else its last lines, to `problem`. Raises EngineError."""
     tail = StderrTail()
     async with engine.logs(engine_id, tail=_LOG_LINES) as batches:
         async for lines in batches:
@@ -183,7 +193,7 @@ async def explain_by_log(engine: Engine, engine_id: str, problem: str) -> str:
 
 @contextmanager
 def translate_errors() -> Iterator[None]:
-    """Raise the errors of the engine and of files as DatabaseFailed."""
+    """Re-raise EngineError and OSError as DatabaseFailed."""
     try:
         yield
     except (EngineError, OSError) as error:

@@ -1,19 +1,19 @@
 """Container engines behind one interface.
 
-base          the interface, `Engine`, and the types of its arguments and results; `errors` has its errors
-image_build   the options and events of builds
-docker/       Docker (and Podman) behind that interface
-docker_api/   the client of Docker's HTTP API
-process/      the embedded engine: tasks as supervised processes, for machines without a container engine
-registry_login  logins to image registries, and which of them an image needs
-registry_client  reads manifests, blobs and tags from registries; `registry_challenge`, pure: their auth challenges
-registry_access  connects to a registry with the trust that the engine has for it
-access        sets who may write to a volume; `sub_directories` creates directories in it
+base          the `Engine` interface and its argument and result types; `errors` has its exceptions
+image_build   the options and events of image builds
+docker/       the implementation for Docker and Podman
+docker_api/   the client for Docker's HTTP API
+process/      the embedded engine, which runs tasks as supervised processes on machines without a container engine
+registry_login  image registry credentials, and choosing the right ones for an image
+registry_client  reads manifests, blobs and tags from registries; `registry_challenge` parses their auth challenges
+registry_access  connects to a registry with the same TLS trust settings as the engine
+access        sets a volume's ownership and permissions; `sub_directories` creates directories in a volume
 select        chooses and opens the node's engine
-reserve       limits all containers together, to keep memory and process ids for the node; `cgroups`: control groups
-env_file      variables with secret values
-image_facts   the volumes and ports that an image declares, also from its registry
-image_store   finds the directory of the engine's images
-emulation     the foreign architectures that this machine can emulate
-log_notices   notices in a log that say where lines are missing
+reserve       caps all containers together, reserving memory and pids for the node; `cgroups` accesses control groups
+env_file      environment variables with secret values
+image_facts   the volumes and ports that an image declares, read locally or from its registry
+image_store   finds the directory in which the engine stores images
+emulation     the foreign CPU architectures that this machine can emulate
+log_notices   the notices that mark missing lines in a container's log
 """

@@ -1,4 +1,4 @@
-"""Sets who may write to a directory of a volume. The functions block, so call them in a worker thread."""
+"""Set the ownership and permissions of a volume's directory. All functions block: use a worker thread."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from pathlib import Path
 from msgspec import Struct
 
 _GROUP_WRITES = stat.S_ISGID | stat.S_IRWXG
-"""With the setgid bit, new files in the directory belong to its group."""
+"""The mode bits for group write access. With setgid, new files inherit the directory's group."""
 
 _MARK = "trusted.hivemind.group"
-"""The attribute of a volume's directory with the last group that its files were given to. Containers cannot set it."""
+"""The extended attribute that records the group last applied to a volume's files. Containers cannot set it."""
 
 
 class Access(Struct, frozen=True, kw_only=True):
@@ -22,7 +22,7 @@ class Access(Struct, frozen=True, kw_only=True):
     Attributes:
         mode: None keeps the present bits.
         gid: the group that may write; None keeps the present group.
-        owner: the user who gets the directory, but not its files, if root owns it.
+        owner: the new owner of the directory itself (not of its files), applied only if root owns it.
     """
 
     mode: int | None = None
@@ -30,16 +30,16 @@ class Access(Struct, frozen=True, kw_only=True):
     owner: int | None = None
 
     def mode_after(self, mode: int) -> int:
-        """The permission bits of a directory that had `mode`."""
+        """Return the new permission bits for a directory whose current mode is `mode`."""
         mode = stat.S_IMODE(mode) if self.mode is None else self.mode
         return mode if self.gid is None else mode | _GROUP_WRITES
 
 
 def open_directory(directory: Path, access: Access) -> None:
-    """Change the directory, and with a group also everything in it, but not twice for the same group.
+    """Apply `access` to a directory. A group is also applied recursively, but only once per group.
 
-    A container may then choose other permissions for its files, as databases do. The directory is marked last, so an
-    interrupted walk through many files is repeated. Raises OSError.
+    Applying it only once lets a container choose other permissions for its files later, as databases do. The marker is
+    written last, so an interrupted walk through many files is repeated. Raises OSError.
     """
     if access.owner is not None and directory.stat().st_uid == 0:
         os.chown(directory, access.owner, -1)
@@ -54,7 +54,7 @@ def open_directory(directory: Path, access: Access) -> None:
             os.chown(directory, -1, access.gid)
         directory.chmod(mode)
     if access.gid is not None:
-        # Without such attributes, the permissions of the directory itself are the mark.
+        # Without extended attributes, the directory's own permissions serve as the marker.
         with suppress(OSError):
             os.setxattr(directory, _MARK, mark)
 
@@ -67,8 +67,11 @@ def _mark_of(directory: Path) -> bytes:
 
 
 def _give_contents(directory: Path, gid: int) -> None:
-    """Let the group read and write all files and directories below `directory`. Links are not followed, even if a
-    container puts them in the place of a file meanwhile. It may also remove files."""
+    """Give the group read and write access to everything below `directory`.
+
+    Symbolic links are never followed, even if a container swaps one in for a file during the walk. Files that are
+    deleted meanwhile are skipped.
+    """
     for _, folders, files, folder in os.fwalk(directory, follow_symlinks=False):
         for name in (*folders, *files):
             with suppress(FileNotFoundError):

@@ -26,10 +26,13 @@ PullPolicy = Literal["missing", "always", "never"]
 
 
 OF_CONTAINER = "container:"
-"""Begins the network of a container that shares the network of another: ``container:ID``."""
+"""The prefix of the network mode ``container:ID``, which shares another container's network."""
 HOLDER_IMAGE = "localhost/hivemind/holder:1"
-"""An image whose program only waits. `Engine.ensure_image` makes it without a registry. A container of it holds the
-network that the containers of a replica share (`ContainerSpec.network`)."""
+"""The image of the pause container, which only sleeps and holds the network namespace of a replica.
+
+The replica's containers share that namespace (`ContainerSpec.network`). `Engine.ensure_image` creates this image
+without a registry.
+"""
 
 
 class Mount(Struct, frozen=True, kw_only=True):
@@ -38,7 +41,7 @@ class Mount(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the user's name of the volume; `source` is the engine's.
         sub_path: the directory or file of the volume that is mounted; "" for the whole volume.
-        is_scratch: the volume stays empty: it is not filled with the files that the image has at `target`.
+        is_scratch: if true, the volume is not pre-populated with the files that the image has at `target`.
         executable, mode, uid, gid: whether programs can run from a `tmpfs`, and its permissions and owner.
     """
 
@@ -68,7 +71,7 @@ class ContainerPort(Struct, frozen=True, kw_only=True):
 
 
 class LogRotation(Struct, frozen=True, kw_only=True):
-    """A log file is rotated at `max_bytes`; `max_files` are kept, including the current one."""
+    """Log rotation limits: rotate at `max_bytes`, and keep `max_files` files including the current one."""
 
     max_bytes: int = 10 * 1024 * 1024
     max_files: int = 3
@@ -92,9 +95,9 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
         ulimits: limits of setrlimit(2) by their names in lower case; -1 is unlimited.
         stop_signal: None means the image's stop signal, or SIGTERM if the image sets none.
         env_file: a file in memory with more variables, as a JSON object. Their values are secret: the embedded engine
-            reads the file at each start and stores none of them. Docker can only be given them once, and stores them.
+            reads the file at each start and stores none of them. Docker accepts them only at creation, and stores them.
 
-    The fields that have a counterpart in `ContainerSettings` or `WorkloadSpec` and its shape also have its name.
+    A field that has a counterpart of the same shape in `ContainerSettings` or `WorkloadSpec` has the same name.
     """
 
     name: str
@@ -165,7 +168,8 @@ class ContainerState(Struct, frozen=True, kw_only=True):
         port_map: container port → port at `address`. The numbers are equal if the container has its own address.
         writes: the sources of the mounts that are not read-only: the engine's names of volumes, and host paths.
         reads: the sources of the read-only mounts.
-        network_of: the id of the container whose network this one shares. The addresses and ports are that one's.
+        network_of: the id of the container whose network this one shares. The addresses and ports are then those of
+            that container.
         image_volumes: the names of the volumes that the engine itself made for the image's `VOLUME` paths, by path.
     """
 
@@ -192,7 +196,7 @@ class ContainerState(Struct, frozen=True, kw_only=True):
 
 
 class ContainerSetup(Struct, frozen=True, kw_only=True):
-    """Details of a container that another program has created.
+    """The details of a container that was created by a program other than Hivemind.
 
     Attributes:
         restart_policy: as in ``docker run --restart``, such as ``on-failure:3``.
@@ -226,11 +230,11 @@ class CpuTime(Struct, frozen=True, array_like=True):
 
 
 class ContainerUsage(Struct, frozen=True, kw_only=True):
-    """What a container has used since its start; None: unknown.
+    """A container's cumulative resource usage since it started. None means unknown.
 
     Attributes:
-        memory_bytes: what it uses now, without cached files.
-        connections: the TCP connections that it accepted.
+        memory_bytes: the current memory usage, excluding the page cache.
+        connections: the number of TCP connections accepted.
     """
 
     cpu_s: float
@@ -241,7 +245,7 @@ class ContainerUsage(Struct, frozen=True, kw_only=True):
 
 
 LINE_LIMIT_BYTES = 1024 * 1024
-"""The longest line of a log. A longer line is split into several."""
+"""The maximum length of a log line. Longer lines are split."""
 
 
 class LogFiles(Struct, frozen=True):
@@ -255,14 +259,17 @@ class LogFiles(Struct, frozen=True):
 
 
 class ExecResult(Struct, frozen=True):
-    """`output` is stdout and stderr in order of arrival, truncated to `EXEC_OUTPUT_LIMIT_BYTES`."""
+    """The result of a command run in a container.
+
+    `output` is stdout and stderr in order of arrival, truncated to `EXEC_OUTPUT_LIMIT_BYTES`.
+    """
 
     exit_code: int
     output: bytes
 
 
 EXEC_OUTPUT_LIMIT_BYTES = 64 * 1024
-"""Ample for the output of health probes and hooks, which is a few lines."""
+"""The limit on captured exec output. It is ample for health probes and hooks, which print a few lines."""
 
 
 class EngineEvent(Struct, frozen=True, kw_only=True):
@@ -293,11 +300,11 @@ class ImageRef(Struct, frozen=True, kw_only=True):
     """An image on the engine.
 
     Attributes:
-        digest: the registry's (`sha256:…`); None if the image is not from a registry.
-        pulled: whether this request has brought the image to the engine.
+        digest: the registry digest (`sha256:…`); None if the image is not from a registry.
+        pulled: whether this request pulled the image.
         volumes: the paths of its `VOLUME` instructions.
         ports: the TCP ports of its `EXPOSE` instructions, the lowest first.
-        env: its variables whose names begin with PG, which describe a PostgreSQL.
+        env: only its environment variables that begin with PG, which describe a PostgreSQL image.
         entrypoint, command: its `ENTRYPOINT` and `CMD`.
     """
 
@@ -314,12 +321,12 @@ class ImageRef(Struct, frozen=True, kw_only=True):
 
 
 class StoredImage(Struct, frozen=True, kw_only=True):
-    """An image on the engine, from whatever program.
+    """An image stored on the engine, whether by Hivemind or by another program.
 
     Attributes:
         names: its tags, such as ``ghcr.io/team/web:1``.
         digests: its names in registries, such as ``ghcr.io/team/web@sha256:…``.
-        size_bytes: with the layers that other images have, too.
+        size_bytes: including layers shared with other images.
         containers: how many containers use it, whether they run or not.
     """
 
@@ -356,7 +363,8 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
         has_containerd_store: whether its images are in the containerd at `containerd_socket` ("" if unknown) instead.
         limits_memory: False if it ignores limits of memory, as without the kernel's memory controller.
         runtime: the name of the program that runs its containers, such as runc; "" if unknown.
-        cdi_folders: where it looks for the files of devices; empty if it has no CDI, or that is turned off.
+        cdi_folders: the directories that it searches for CDI device specs; empty if it has no CDI, or that is turned
+            off.
         secure_by_registry: for the registries that its configuration names, False if they are insecure registries.
         insecure_networks: the CIDR ranges in which all other registries are insecure.
     """
@@ -378,10 +386,11 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
 
 
 class VolumeState(Struct, frozen=True, kw_only=True):
-    """A named volume.
+    """A named volume on the engine.
 
     `path` is its directory on the engine's machine. If `on_demand`, a file system is mounted there only while a
-    container uses the volume. If `is_bound`, the volume only leads to `path`, which stays when the volume is removed.
+    container uses the volume. If `is_bound`, the volume is a bind mount of `path`, and removing the volume does not
+    delete that directory.
     """
 
     name: str
@@ -394,7 +403,7 @@ class VolumeState(Struct, frozen=True, kw_only=True):
 
 
 def make_bind_options(path: str) -> dict[str, str]:
-    """Return the options of a volume that leads to the directory `path`. No container starts without it."""
+    """Return the driver options for a volume that bind-mounts `path`. No container starts if `path` is missing."""
     return {"type": "none", "o": "bind", "device": path}
 
 
@@ -413,22 +422,24 @@ class Engine(Protocol):
 
     @property
     def sub_paths_can_escape(self) -> bool:
-        """Whether a container that writes to a volume can redirect another one's `sub_path` to any path of the node."""
+        """Whether a container that writes to a volume can redirect another container's `sub_path` to any host path."""
 
     async def info(self) -> EngineInfo:
-        """The engine's version, and the size of its machine."""
+        """Return the engine's version and configuration, and the size of its machine."""
 
     async def ping(self) -> None:
-        """Check that the engine answers on a new connection. An engine that shuts down still serves its old ones.
+        """Check that the engine responds on a new connection.
+
+        A new connection is used because an engine that is shutting down still serves its existing connections.
 
         Raises:
-            EngineUnavailable: no answer within a few seconds.
+            EngineUnavailable: no response within a few seconds.
         """
 
     def has_ended(self, running: ContainerState) -> bool:
-        """Whether a container that was last seen running has exited or become unreachable.
+        """Return whether a container that was last seen running has exited or become unreachable.
 
-        Asks the operating system, not the engine, and so works while the engine does not answer.
+        This queries the operating system, not the engine, so it works even while the engine is unresponsive.
         """
 
     async def ensure_image(
@@ -447,36 +458,42 @@ class Engine(Protocol):
         """
 
     async def look_up(self, image: str, *, login: RegistryLogin | None = None) -> ImageFound | None:
-        """Look up the image's digest and architectures in its registry, without a pull.
+        """Look up the image's digest and architectures in its registry, without pulling it.
 
-        Returns None if the image on the engine was built or loaded there, so that its name means that image.
+        Returns None if the image was built or loaded on this engine, in which case the name refers to the local image.
 
         Raises:
-            ImageNotFound, RegistryRefused: the registry's answer.
-            EngineBusy: the registry failed or did not answer.
+            ImageNotFound, RegistryRefused: the registry responded with that error.
+            EngineBusy: the registry failed or did not respond.
         """
 
     async def check_login(self, login: RegistryLogin) -> None:
-        """Log in to the registry once. RegistryRefused, EngineBusy if it does not answer, InvalidSpec if the engine
-        has no registries."""
+        """Test registry credentials by logging in once.
+
+        Raises RegistryRefused, EngineBusy if the registry does not respond, or InvalidSpec if the engine does not
+        support registries.
+        """
 
     async def in_registry(self, image: str, *, login: RegistryLogin | None = None) -> bool:
-        """Whether the registry gives the image now, without an answer from memory."""
+        """Return whether the registry serves the image right now, bypassing any cache."""
 
     async def list_images(self) -> Sequence[StoredImage]:
-        """All images on the engine."""
+        """Return all images on the engine."""
 
     async def image_layers(self, image_id: str) -> Sequence[ImageLayer]:
-        """The layers of an image, the lowest first. ImageNotFound."""
+        """Return an image's layers, lowest first. Raises ImageNotFound."""
 
     def export_image(self, image_id: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """The archive of an image, as `docker save` makes it, in pieces. ImageNotFound."""
+        """Stream an image in chunks, in the archive format of `docker save`. Raises ImageNotFound."""
 
     async def remove_image(self, image: StoredImage) -> None:
-        """Remove an image with all its names. ImageNotFound, ImageInUse."""
+        """Remove an image with all its names. Raises ImageNotFound or ImageInUse."""
 
     async def create(self, spec: ContainerSpec) -> str:
-        """Create a container without starting it, and return its id. NameConflict, ImageNotFound, InvalidSpec."""
+        """Create a container without starting it, and return its id.
+
+        Raises NameConflict, ImageNotFound or InvalidSpec.
+        """
 
     async def start(self, engine_id: str) -> None:
         """Start a created or exited container. Does nothing if the container runs."""
@@ -485,32 +502,32 @@ class Engine(Protocol):
         """Send the stop signal, kill after `grace_s` (None: the spec's), and return once the container has exited."""
 
     async def kill(self, engine_id: str, *, signal: str = "SIGKILL") -> None:
-        """Send a signal without waiting for the exit. ContainerNotRunning."""
+        """Send a signal without waiting for the container to exit. Raises ContainerNotRunning."""
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:
         """Remove a container, with `force` even if it runs, and with `volumes` its anonymous volumes too."""
 
     async def inspect(self, engine_id: str) -> ContainerState:
-        """The state of the container with this id or name. ContainerNotFound."""
+        """Return the state of the container with this id or name. Raises ContainerNotFound."""
 
     async def inspect_setup(self, engine_id: str) -> ContainerSetup:
-        """Return the details of a container that another program has created. ContainerNotFound."""
+        """Return the details of a container that another program created. Raises ContainerNotFound."""
 
     async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
-        """Return Docker's inspection data of an image. ImageNotFound."""
+        """Return Docker's inspection data of an image. Raises ImageNotFound."""
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
-        """Change `ContainerSetup.restart_policy` durably. ContainerNotFound, InvalidSpec."""
+        """Durably change a container's `ContainerSetup.restart_policy`. Raises ContainerNotFound or InvalidSpec."""
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
-        """All containers, running or not, that carry all of `labels`.
+        """Return all containers, running or not, that have all of `labels`.
 
-        `seen` are states from earlier calls. They save requests: if a container was created or running then and is so
-        now, the old state may be returned. Events tell of any changes in between.
+        `seen` holds states from earlier calls, to save requests: if a container was created or running then and still
+        is, its old state may be returned. Any changes in between are reported by `events`.
         """
 
     def events(self, labels: Mapping[str, str]) -> AbstractAsyncContextManager[AsyncIterator[EngineEvent]]:
-        """Events of containers that carry `labels`, from the moment that the context is entered.
+        """Subscribe to the events of containers that have `labels`, starting when the context is entered.
 
         The iterator raises EngineUnavailable when the connection breaks. Subscribe again, then list the containers.
         """
@@ -524,19 +541,22 @@ class Engine(Protocol):
         until_s: float | None = None,
         follow: bool = False,
     ) -> AbstractAsyncContextManager[AsyncIterator[LogLines]]:
-        """The last `tail` lines (None: all) between two times; with `follow`, also new lines until the exit."""
+        """Stream the last `tail` log lines (None for all) between `since_s` and `until_s`.
+
+        With `follow`, also stream new lines until the container exits.
+        """
 
     def log_files(self, engine_id: str) -> LogFiles:
-        """The files of the log, as far as they are on this machine. Reads directories, so call it in a thread."""
+        """Return the container's log files that are on this machine. Reads directories, so call it in a thread."""
 
     async def stats(self, engine_id: str) -> ContainerStats:
-        """One sample of the statistics; takes up to about a second. ContainerNotRunning."""
+        """Sample the container's statistics, which takes up to about a second. Raises ContainerNotRunning."""
 
     async def usage(self, engine_id: str) -> ContainerUsage:
-        """What the container has used so far, without the delay of `stats`. ContainerNotRunning."""
+        """Return the container's cumulative usage, without the delay of `stats`. Raises ContainerNotRunning."""
 
     async def cpu_time(self, engine_id: str) -> CpuTime:
-        """The CPU time used so far, without the delay of `stats`. ContainerNotRunning."""
+        """Return the CPU time used so far, without the delay of `stats`. Raises ContainerNotRunning."""
 
     async def exec(
         self,
@@ -559,27 +579,31 @@ class Engine(Protocol):
         workdir: str = "",
         kill_at_end: bool = False,
     ) -> AbstractAsyncContextManager[ExecStream]:
-        """Run a command with its input and output open. Leaving the context closes the connection.
+        """Run a command in the container with streaming input and output. Leaving the context disconnects.
 
-        `user` and `workdir` are by default those of the container. InvalidSpec, if the command cannot have them.
-        With `kill_at_end`, a command that still runs then is killed, before it sees the end of its input.
+        `user` and `workdir` default to the container's. Raises InvalidSpec if they cannot be applied to the command.
+        With `kill_at_end`, a command that is still running when the context exits is killed before it sees the end of
+        its input.
         """
 
     def read_files(self, engine_id: str, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """A file or directory of the container as an uncompressed tar archive, which has it under its last name.
+        """Stream a file or directory of the container as an uncompressed tar archive, under its base name.
 
-        NoSuchFile. Raises ContainerNotRunning if the engine can only read the files of running containers.
+        Raises NoSuchFile, or ContainerNotRunning if the engine can only read the files of running containers.
         """
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
-        """The paths that differ from the image, with their parents: True for added ones, False for modified ones.
+        """Return the paths that differ from the image, and their parents: True if added, False if modified.
 
-        The contents of mounts and deleted paths are left out, and a very long list is cut off. ContainerNotFound.
+        The contents of mounts and deleted paths are omitted, and a very long list is truncated. Raises
+        ContainerNotFound.
         """
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
-        """Unpack a tar archive into an existing directory of the container. Errors as for `read_files`, and InvalidSpec
-        if the directory cannot be written."""
+        """Unpack a tar archive into an existing directory of the container.
+
+        Raises the same errors as `read_files`, and InvalidSpec if the directory is not writable.
+        """
 
     async def create_volume(
         self,
@@ -589,22 +613,23 @@ class Engine(Protocol):
         driver: str = "local",
         options: Mapping[str, str] | None = None,
     ) -> VolumeState:
-        """Create a named volume, or return the existing one of this name and driver. InvalidSpec."""
+        """Create a named volume, or return the existing volume with this name and driver. Raises InvalidSpec."""
 
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
         """Set the permissions of a volume's directory. `image` is any image that the engine has."""
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
-        """Create a directory in a volume, unless there is a directory or file already. `image` is as in `set_access`.
+        """Create a directory in a volume, unless the path already exists. `image` is as in `set_access`.
 
-        InvalidSpec, if a container could not be started with this directory alone, or would leave the volume.
+        Raises InvalidSpec if a container could not be started with just this directory mounted, or if the path leads
+        outside the volume.
         """
 
     async def list_volumes(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
-        """All volumes that carry all of `labels`."""
+        """Return all volumes that have all of `labels`."""
 
     async def remove_volume(self, name: str, *, force: bool = False) -> None:
-        """Remove a volume and its data. VolumeNotFound, VolumeInUse."""
+        """Remove a volume and its data. Raises VolumeNotFound or VolumeInUse."""
 
     async def aclose(self) -> None:
         """Close connections. Containers keep running."""

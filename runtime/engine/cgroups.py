@@ -1,4 +1,4 @@
-"""This machine's control groups, in version 1 or 2.
+"""Read and configure this machine's control groups (cgroup v1 or v2).
 
 Sources: Linux admin guide, cgroup-v2, cgroup-v1/memory and cgroup-v1/pids.
 """
@@ -15,10 +15,12 @@ _UNLIMITED = 1 << 62
 
 
 class Cgroups:
-    """Groups are named by their paths below the root, which is "". All methods block briefly.
+    """Access to the cgroup file system.
+
+    A group is named by its path relative to the root group, whose name is "". All methods block briefly.
 
     Attributes:
-        is_unified: version 2, which has one hierarchy for all controllers.
+        is_unified: whether this is cgroup v2, which has one hierarchy for all controllers.
     """
 
     def __init__(self, root: Path = Path("/sys/fs/cgroup"), proc: Path = Path("/proc")) -> None:
@@ -46,11 +48,11 @@ class Cgroups:
         return (self.root / controller / "cgroup.procs").exists()
 
     def has_child(self, group: str, container_id: str) -> bool:
-        """Whether the group of a running container is directly below `group`."""
+        """Return whether a running container's cgroup is a direct child of `group`."""
         return any(any(self.folder(controller, group).glob(f"*{container_id}*")) for controller in CONTROLLERS)
 
     def read_group(self, controller: Controller, pid: int | str) -> str:
-        """The group of a process. Raises OSError."""
+        """Return the cgroup of a process. Raises OSError."""
         for line in (self.proc / f"{pid}/cgroup").read_text().splitlines():
             _, names, path = line.split(":", 2)
             if ("" if self.is_unified else controller) in names.split(","):
@@ -64,12 +66,12 @@ class Cgroups:
             (folder.parent / "cgroup.subtree_control").write_text(f"+{controller}")
         folder.mkdir(exist_ok=True)
         hierarchy = folder / "memory.use_hierarchy"
-        # Before Linux 5.11, a limit of version 1 may not cover the groups below.
+        # Before Linux 5.11, a cgroup v1 limit may not apply to child groups.
         if hierarchy.exists() and hierarchy.read_text().strip() == "0":
             hierarchy.write_text("1")
 
     def read_limit(self, controller: Controller, group: str) -> int | None:
-        """The group's limit in bytes or processes; None if it has none, or does not exist."""
+        """Return the group's limit in bytes or processes, or None if it is unlimited or does not exist."""
         try:
             limit = int(self._limit_file(controller, group).read_text())
         except (OSError, ValueError):
@@ -77,12 +79,12 @@ class Cgroups:
         return limit if limit < _UNLIMITED else None
 
     def write_limit(self, controller: Controller, group: str, limit: int | None) -> None:
-        """None removes the limit. Raises OSError."""
+        """Set the group's limit, or remove it if `limit` is None. Raises OSError."""
         unlimited = "-1" if controller == "memory" and not self.is_unified else "max"
         self._limit_file(controller, group).write_text(unlimited if limit is None else str(limit))
 
     def memory_bytes(self, group: str) -> int:
-        """The memory of the group's programs, without cached files, which the kernel drops when it needs room."""
+        """Return the group's memory usage, excluding the page cache, which the kernel can reclaim."""
         names = ("anon", "shmem") if self.is_unified else ("total_rss", "total_shmem")
         try:
             lines = (self.folder("memory", group) / "memory.stat").read_text().splitlines()
@@ -91,7 +93,10 @@ class Cgroups:
         return sum(int(value) for name, _, value in (line.partition(" ") for line in lines) if name in names)
 
     def capacity(self, controller: Controller) -> int:
-        """The bytes or processes that this machine has, which may itself be a limited container. Raises OSError."""
+        """Return the machine's total memory in bytes, or its maximum number of processes.
+
+        If the machine is itself a container, its cgroup limit is taken into account. Raises OSError.
+        """
         if controller == "memory":
             of_kernel = int((self.proc / "meminfo").read_text().partition("MemTotal:")[2].split()[0]) * 1024
         else:

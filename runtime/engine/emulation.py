@@ -1,4 +1,4 @@
-"""Finds the foreign architectures that this machine's kernel can emulate (binfmt_misc with qemu-user-static)."""
+"""Find the foreign architectures that this machine's kernel can emulate (binfmt_misc with qemu-user-static)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _PREFIX = "qemu-"
 
 
 def emulated_architectures(folder: Path = BINFMT) -> list[str]:
-    """The architectures by their names in images; empty if the kernel has no binfmt_misc."""
+    """Return the emulated architectures, named as in images. Empty if the kernel has no binfmt_misc."""
     architectures = set()
     for entry in sorted(folder.glob(f"{_PREFIX}*")):
         try:

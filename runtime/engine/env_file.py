@@ -1,4 +1,4 @@
-"""Variables with secret values, which come in a file in memory."""
+"""Read a container's secret environment variables from an in-memory file and merge them into its spec."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from runtime.engine.errors import InvalidSpec
 
 
 def read_env_file(path: str) -> dict[str, str]:
-    """The variables in the file; none for "". Raises OSError."""
+    """Return the variables in the JSON file at `path`, or an empty dict if `path` is "". Raises OSError."""
     return msgspec.json.decode(Path(path).read_bytes(), type=dict[str, str]) if path else {}
 
 
 def with_env_file(spec: ContainerSpec) -> ContainerSpec:
-    """Return `spec` with the variables of its `env_file` in `env`, and with the values of its references to them.
+    """Return `spec` with the variables of its `env_file` merged into `env`, and references to them expanded.
 
     Raises InvalidSpec if the file cannot be read, or the values are too large.
     """
@@ -48,5 +48,5 @@ def _expand_spec(spec: ContainerSpec, secrets: Mapping[str, str]) -> ContainerSp
 
 
 def merge_env(env: Mapping[str, str], secrets: Mapping[str, str]) -> dict[str, str]:
-    """Return all variables of a container, which has `env` in its spec and `secrets` in its file."""
+    """Merge a spec's `env` with the `secrets` from its env file, expanding references to the secrets."""
     return {**{name: expand(text, secrets) for name, text in env.items()}, **secrets}

@@ -1,22 +1,22 @@
 """The errors of container engines.
 
     EngineError
-    ├── EngineUnavailable      temporary: no answer, the connection broke, the engine is stopping
-    ├── EngineBusy             temporary: the engine failed at the request (status 5xx)
+    ├── EngineUnavailable      temporary: no response, a broken connection, or the engine is stopping
+    ├── EngineBusy             temporary: the engine failed to process the request (status 5xx)
     ├── ImageNotFound          neither on the engine nor in its registry
     ├── ImageInUse             a container uses the image
-    ├── ForeignImage           exists, but for another architecture
+    ├── ForeignImage           the image exists, but for another architecture
     ├── ImagePullFailed        temporary: the pull failed
     ├── RegistryRefused        the registry requires other credentials, or denies access
-    ├── LoginUnavailable       temporary: the login for the registry cannot be read
+    ├── LoginUnavailable       temporary: the registry credentials cannot be read
     ├── ContainerNotFound
     ├── ContainerNotRunning    exec, kill or stats on a container that is not running
-    ├── ContainerRunning       remove without force of a running container
+    ├── ContainerRunning       removing a running container without force
     ├── VolumeNotFound
     ├── VolumeInUse
     ├── NameConflict           the name is taken by another container
     ├── NoSuchFile             the container has no file or directory with this path
-    ├── PathNotFound           a path of the host that the container mounts does not exist
+    ├── PathNotFound           a host path that the container mounts does not exist
     └── InvalidSpec            the engine will never accept this spec
 
 If `temporary` is true, the same request may succeed later. Otherwise the spec must change, or a person must act. The
@@ -35,13 +35,13 @@ class EngineError(Exception):
 
 
 class EngineUnavailable(EngineError):
-    """The engine did not answer, or its connection broke."""
+    """The engine did not respond, or its connection broke."""
 
     temporary: ClassVar[bool] = True
 
 
 class EngineBusy(EngineError):
-    """The engine failed at the request (Docker: status 5xx), which may succeed later."""
+    """The engine failed to process the request (Docker: status 5xx). A retry may succeed."""
 
     temporary: ClassVar[bool] = True
 
@@ -63,7 +63,7 @@ class ForeignImage(EngineError):
         self._arguments = (image, architecture, machine)
 
     def __reduce__(self) -> tuple[type[ForeignImage], tuple[str, str, str]]:
-        """Allow copies: each caller that shares a pull raises its own."""
+        """Support copying, because each caller that shares a pull raises its own copy of the error."""
         return type(self), self._arguments
 
 
@@ -78,7 +78,7 @@ class RegistryRefused(EngineError):
 
 
 class LoginUnavailable(EngineError):
-    """The login for a registry cannot be read: its secret is damaged, or the program that makes it failed."""
+    """The registry credentials cannot be read: their secret is damaged, or the program that issues them failed."""
 
     temporary: ClassVar[bool] = True
 
@@ -112,7 +112,7 @@ class NoSuchFile(EngineError):
 
 
 class PathNotFound(EngineError):
-    """The container mounts `path` of the engine's machine, which does not exist."""
+    """A bind mount's source, `path`, does not exist on the engine's machine."""
 
     def __init__(self, path: str) -> None:
         super().__init__(f"{path} does not exist")

@@ -1,4 +1,4 @@
-"""Builds of images from a Dockerfile."""
+"""The options, requests and log events for building an image from a Dockerfile."""
 
 from __future__ import annotations
 
@@ -12,22 +12,24 @@ ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
 
 
 class BuildOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """How to build an image. The fields are those of ``build`` in compose files.
+    """Options for building an image. The fields match those of ``build`` in compose files.
 
     Attributes:
-        dockerfile: its path in the context.
+        dockerfile: the path of the Dockerfile within the build context.
         target: the stage to build; by default the last one.
-        cache_from: images whose layers may be used again.
-        no_cache: whether to run all steps again.
-        pull: whether to ask the registries for newer base images.
-        platform: such as ``linux/arm64``; by default the one that most nodes have.
-        network: of the steps' containers: `default`, `host` or `none`.
+        cache_from: images whose layers may be reused as a cache.
+        no_cache: whether to rerun all steps, ignoring the cache.
+        pull: whether to check the registries for newer base images.
+        platform: the target platform, such as ``linux/arm64``; by default the most common platform among the nodes.
+        network: the network of the build steps' containers: `default`, `host` or `none`.
         extra_hosts: host names and their addresses, as ``name:address``.
-        platforms: instead of `platform`. The image is built for the one of these that most nodes have.
-        ulimits: of the steps, by name. A number is both the soft and the hard limit; -1 is unlimited.
-        no_cache_filter: the stages whose RUN steps run again.
-        contexts: the names of further contexts. Their archives follow the main context, in this order.
-        has_credentials: whether the body begins with a line of JSON, which has the fields of BuildCredentials.
+        platforms: an alternative to `platform`. The image is built for whichever of these is most common among the
+            nodes.
+        ulimits: resource limits for the build steps, by name. A number is both the soft and the hard limit; -1 is
+            unlimited.
+        no_cache_filter: the stages whose RUN steps ignore the cache.
+        contexts: the names of additional build contexts. Their archives follow the main context, in this order.
+        has_credentials: whether the request body begins with a line of JSON that has the fields of BuildCredentials.
     """
 
     dockerfile: str = "Dockerfile"
@@ -49,11 +51,13 @@ class BuildOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class BuildCredentials(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What the steps of a build may mount, by ID. Nodes keep it in memory only. In JSON, the values are in base64.
+    """Secrets and SSH keys that build steps may mount, by ID.
+
+    Nodes keep them in memory only. In JSON, the values are base64-encoded.
 
     Attributes:
-        secrets: for ``RUN --mount=type=secret``. BuildKit takes at most 500 KiB for each.
-        ssh_keys: the files of the private keys of each agent, for ``RUN --mount=type=ssh``.
+        secrets: for ``RUN --mount=type=secret``. BuildKit accepts at most 500 KiB for each.
+        ssh_keys: the contents of the private key files for each SSH agent, for ``RUN --mount=type=ssh``.
     """
 
     secrets: dict[str, Annotated[bytes, Meta(max_length=500 * 1024)]] = field(default_factory=dict)
@@ -64,14 +68,15 @@ class BuildCredentials(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class BuildRequest(Struct, frozen=True, kw_only=True):
-    """An image to build for `namespace`.
+    """A request to build an image for `namespace`.
 
     Attributes:
-        images: the names that it gets, at least one.
-        bases: the images that its Dockerfile names.
-        base_platforms: those of the bases that are not for the build's platform; "" is the node's own.
-        confined: whether its author has rights only in some namespaces, and so none to what the node itself reaches.
-        masked: the values of the secret variables in its arguments and secrets, which the log must not show.
+        images: the names to tag the image with, at least one.
+        bases: the base images that the Dockerfile references.
+        base_platforms: the platform of each base image that differs from the build's; "" means the node's own.
+        confined: whether the requester's permissions are limited to some namespaces, so that the build must not access
+            what the node itself can reach.
+        masked: the values of secret variables in the build's arguments and secrets, which must be masked in the log.
     """
 
     namespace: str
@@ -85,12 +90,12 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
 
     @property
     def needs_session(self) -> bool:
-        """Whether only BuildKit can build it, and only with a session."""
+        """Whether the build uses features that require BuildKit and a BuildKit client session."""
         return self.options.has_credentials or bool(self.options.contexts or self.options.no_cache_filter)
 
 
 class BuildEvent(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A line of the log of a build, or its end: either the `error`, or the `digest` of the image.
+    """One line of a build's log, or the final event, which has either an `error` or the image's `digest`.
 
     Attributes:
         node_id: the node that builds; set in the first event.

@@ -1,4 +1,4 @@
-"""What the configuration of an image declares, and how to read it from a registry without pulling the image."""
+"""Read an image's declared volumes, ports and command from its registry, without pulling the image."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from runtime.engine.registry_client import MAX_DOCUMENT_BYTES, RegistryClient, R
 
 
 class ImageFacts(Struct, frozen=True, kw_only=True):
-    """The declarations of an image.
+    """The metadata declared in an image's configuration.
 
     Attributes:
         volumes: the paths of its `VOLUME` instructions.
         ports: the TCP ports of its `EXPOSE` instructions, the lowest first.
-        env: its variables whose names begin with PG, which describe a PostgreSQL.
+        env: only its environment variables that begin with PG, which describe a PostgreSQL image.
         entrypoint, command: its `ENTRYPOINT` and `CMD`.
     """
 
@@ -42,12 +42,12 @@ class _Config(Struct, frozen=True):
 
 
 def parse_facts(volumes: Iterable[str] | None, ports: Iterable[str] | None, env: Iterable[str] | None) -> ImageFacts:
-    """The arguments are `Volumes`, `ExposedPorts` and `Env` of an image's configuration."""
+    """Build `ImageFacts` from the `Volumes`, `ExposedPorts` and `Env` fields of an image's configuration."""
     texts = (text.removesuffix("/tcp") for text in ports or ())
     numbers = {int(text) for text in texts if text.isdecimal() and len(text) <= 5}
     variables = (text.partition("=") for text in env or ())
     return ImageFacts(
-        # The engine mounts a relative path from the root.
+        # The engine resolves a relative path against the root directory.
         volumes=tuple(sorted({posixpath.normpath("/" + path.lstrip("/")) for path in volumes or ()})),
         ports=tuple(sorted(number for number in numbers if 0 < number < 65536)),
         env={name: value for name, _, value in variables if name.startswith("PG")},
@@ -55,7 +55,7 @@ def parse_facts(volumes: Iterable[str] | None, ports: Iterable[str] | None, env:
 
 
 async def fetch_facts(client: RegistryClient, repository: str, digest: str) -> ImageFacts:
-    """Return the facts of an image, or of the first Linux image in an index. Raises RegistryError."""
+    """Fetch the metadata of an image, or of the first Linux image in an index. Raises RegistryError."""
     manifest = await client.fetch_manifest(repository, digest)
     if inner := [each for each in manifest.manifests or () if each.platform and each.platform.get("os") == "linux"]:
         manifest = await client.fetch_manifest(repository, inner[0].digest)
@@ -65,7 +65,7 @@ async def fetch_facts(client: RegistryClient, repository: str, digest: str) -> I
 
 
 def read_configuration(content: bytes) -> ImageFacts:
-    """Return the facts in an image's configuration. Raises RegistryError."""
+    """Parse an image's JSON configuration into `ImageFacts`. Raises RegistryError."""
     try:
         process = msgspec.json.decode(content, type=_Config).config or _Process()
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:

@@ -1,4 +1,4 @@
-"""Finds the directory in which an engine on this machine keeps images and the layers of containers.
+"""Find the directory in which a local container engine stores images and container layers.
 
 With the containerd image store, that is containerd's own directory, which Docker neither moves with `data-root` nor
 reports. Sources: Docker, libcontainerd/supervisor/remote_daemon.go; containerd-config.toml(5).
@@ -12,16 +12,19 @@ from pathlib import Path
 from runtime.engine.base import EngineInfo
 
 _OWN_SOCKET = "/run/docker/containerd/containerd.sock"
-"""Where a containerd that Docker starts itself listens by default. Docker names the socket only from version 27 on."""
+"""The default socket of a containerd that Docker starts itself. Docker reports the socket only since version 27."""
 
 
 def find_image_root(
     info: EngineInfo, *, config: Path = Path("/etc/containerd/config.toml"), default: Path = Path("/var/lib/containerd")
 ) -> Path | None:
-    """Return the directory; the engine's `data_root` if containerd's cannot be seen, and None if that is unknown.
+    """Return the engine's image storage directory.
+
+    If containerd's directory is not used or not visible, returns the engine's `data_root`, or None if that is unknown.
 
     Args:
-        config: the settings of the system's containerd. `default`: its directory if they name none.
+        config: the configuration file of the system's containerd.
+        default: containerd's directory if its configuration names none.
     """
     if info.has_containerd_store:
         # Docker writes the settings of a containerd that it starts itself beside the socket.

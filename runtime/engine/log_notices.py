@@ -1,4 +1,4 @@
-"""Notices that Hivemind inserts into a log where lines are missing."""
+"""Notices that Hivemind inserts into a container's log to mark where lines are missing."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ def missing_lines(count: int, timestamp_s: float) -> LogLine:
 
 
 def missing_time(duration_s: float, timestamp_s: float) -> LogLine:
-    """A notice for an unknown number of lines."""
+    """Return a notice that an unknown number of lines, spanning `duration_s`, was lost to log rotation."""
     message = f"lines of {duration_s:.1f} s are missing here: they were rotated away before they were read"
     return _notice(message, timestamp_s)
 

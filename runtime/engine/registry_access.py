@@ -1,4 +1,4 @@
-"""Connects to a registry for an image lookup, with the trust that the container engine has for pulls from it."""
+"""Connect to an image registry for lookups, with the same TLS trust settings as the container engine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from runtime.outgoing_tls import make_client_context
 from runtime.request_errors import REQUEST_ERRORS
 
 CERTIFICATE_FOLDERS = (Path("/etc/docker/certs.d"), Path("/etc/containers/certs.d"))
-"""Docker and Podman trust the files ``HOST/*.crt`` in them."""
+"""Docker and Podman trust the certificates ``HOST/*.crt`` in these directories."""
 _ENGINE_TIMEOUT_S = 2.0
 
 
@@ -28,7 +28,7 @@ _ENGINE_TIMEOUT_S = 2.0
 async def open_registry(
     host: str, login: RegistryLogin | None, engine: Engine | None = None
 ) -> AsyncIterator[RegistryClient]:
-    """Yield a client that does not wait for a busy registry. Raises RegistryError.
+    """Yield a registry client that fails rather than retries if the registry is busy. Raises RegistryError.
 
     If `engine` lists the registry as insecure, any certificate is accepted, and plain HTTP is the fallback.
     """
@@ -50,7 +50,8 @@ def _make_context(host: str, is_insecure: bool) -> ssl.SSLContext:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     for folder in CERTIFICATE_FOLDERS:
-        # The daemon may lack the permission to read them. The request then fails, and names `tls.trusted_ca`.
+        # The daemon may lack permission to read them. The request then fails with an error that mentions
+        # `tls.trusted_ca`.
         with suppress(OSError):
             for file in (folder / host).glob("*.crt"):
                 # One bad or vanished file must not hide the others.
@@ -60,7 +61,10 @@ def _make_context(host: str, is_insecure: bool) -> ssl.SSLContext:
 
 
 async def _is_insecure(host: str, engine: Engine) -> bool:
-    """Return False also if the engine or DNS does not respond, so that the certificate is verified."""
+    """Return whether the engine lists `host` as an insecure registry.
+
+    Returns False if the engine or DNS does not respond, so that the certificate is verified.
+    """
     with anyio.move_on_after(_ENGINE_TIMEOUT_S), suppress(EngineError, OSError, ValueError, httpx2.InvalidURL):
         return await _is_listed(host, await engine.info())
     return False

@@ -1,4 +1,4 @@
-"""Reads the header WWW-Authenticate, in which a registry says how to log in. Pure.
+"""Parse the WWW-Authenticate header, in which an image registry says how to authenticate. Does no I/O.
 
 Sources: RFC 9110, section 11.6.1, and https://distribution.github.io/distribution/spec/auth/token/
 """
@@ -13,10 +13,10 @@ _ITEM = re.compile(r'(?P<name>[^\s,="]+)(?:\s*=\s*(?:"(?P<quoted>(?:[^"\\]|\\.)*
 
 
 class Challenge(Struct, frozen=True):
-    """A way to log in.
+    """An authentication challenge from a registry.
 
     Attributes:
-        realm: the URL of the token server; "" if the registry itself takes the login (basic authentication).
+        realm: the URL of the token server; "" if the registry itself accepts the credentials (basic authentication).
         scopes: what the token must allow, such as ``repository:team/web:pull``.
     """
 

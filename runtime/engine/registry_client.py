@@ -1,7 +1,9 @@
-"""The client with which the daemon reads from other registries. Images are pulled by the engine.
+"""An HTTP client for reading manifests, blobs and tags from external image registries.
 
-No request has a login before the registry has asked for one: GHCR and ECR Public refuse such requests without saying
-how to log in. The login goes only to the registry and to the token server that it names.
+Image pulls are done by the container engine, not by this client.
+
+Credentials are never sent before the registry asks for them, because GHCR and ECR Public reject such requests without
+an authentication challenge. Credentials go only to the registry and to the token server that it names.
 
 Sources: the OCI distribution specification, and https://distribution.github.io/distribution/spec/auth/token/
 """
@@ -30,15 +32,15 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_a
 T = TypeVar("T")
 _Write = Callable[[bytes], Awaitable[object]]
 MAX_DOCUMENT_BYTES = 16 * 1024 * 1024
-"""Of a manifest, a token or all pages of tags. Registries take manifests of 4 MiB."""
+"""The maximum size of a manifest, a token, or all pages of a tag list. Registries accept manifests of 4 MiB."""
 _MAX_REDIRECTS = 10
 _PAUSES_S = (0.5, 1.0, 2.0, 4.0)
-"""Before each repetition of a request, unless the registry asks for a longer pause."""
+"""The delay before each retry of a request, unless the registry asks for a longer one."""
 _BUSY = (429, 502, 503, 504)
 _TOKEN_LIFETIME_S = 60.0
-"""Of tokens whose server names none, as in the specification."""
+"""The lifetime of a token whose server does not state one, as in the specification."""
 _TOKEN_MARGIN_S = 5.0
-"""Tokens are not sent so close to their end: ECR Public answers an expired one with 400, and without a challenge."""
+"""A token is not used this close to its expiry: ECR Public responds to an expired token with 400 and no challenge."""
 _ACCEPT = ", ".join(
     (
         "application/vnd.oci.image.index.v1+json",
@@ -53,11 +55,11 @@ _DIGEST = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 
 
 class RegistryError(Exception):
-    """A request has failed. The text is for users, and continues a sentence that begins with the registry's name."""
+    """A registry request failed. The message is for users, and is worded to follow the registry's name."""
 
 
 class AccessRefused(RegistryError):
-    """The login, or its absence, gives no access. Many registries also say so about repositories that do not exist."""
+    """Access was denied, with or without credentials. Many registries also respond so for a missing repository."""
 
 
 class NotInRegistry(RegistryError):
@@ -65,7 +67,7 @@ class NotInRegistry(RegistryError):
 
 
 class Descriptor(Struct, frozen=True, rename="camel"):
-    """A blob, as a manifest names it."""
+    """An OCI descriptor: a manifest's reference to a blob."""
 
     digest: str
     size: int
@@ -74,7 +76,7 @@ class Descriptor(Struct, frozen=True, rename="camel"):
 
 
 class Manifest(Struct, frozen=True):
-    """An image or another artifact. An index has only `manifests`."""
+    """The manifest of an image or another artifact. An image index has only `manifests`."""
 
     layers: list[Descriptor] | None = None
     config: Descriptor | None = None
@@ -97,7 +99,10 @@ class _Error(Struct, frozen=True):
 
 
 class _Failure(Struct, frozen=True):
-    """The body of an error: `errors` by the specification, `details` by Docker Hub, and the third by OAuth 2."""
+    """An error response body, in any of three formats.
+
+    The OCI specification uses `errors`, Docker Hub uses `details`, and OAuth 2 uses `error_description`.
+    """
 
     errors: list[_Error] | None = None
     details: str | None = None
@@ -110,20 +115,22 @@ class _Answer(Struct, frozen=True):
 
 
 class _Grant(Struct, frozen=True):
-    """The value of the header Authorization, and until when it is sent."""
+    """A cached Authorization header value and its expiry time."""
 
     authorization: str
     until_s: float
 
 
 class RegistryClient:
-    """Reads from one registry, with one login. Its methods raise RegistryError, and have no time limit of their own.
+    """A read-only client for one registry, with one set of credentials.
+
+    Its methods raise RegistryError, and have no timeout of their own.
 
     Args:
-        host: with the port, as in the names of images.
-        username: "" if `password` is an identity token (OAuth 2); None: no login.
-        patience_s: how long a request may pause in all while the registry is busy or limits the rate.
-        is_plain: whether to use plain HTTP; None: only on this machine, as engines do by default.
+        host: the registry's host and port, as in image names.
+        username: "" if `password` is an identity token (OAuth 2); None for anonymous access.
+        patience_s: the total time that a request may wait between retries while the registry is busy or rate-limiting.
+        is_plain: whether to use plain HTTP; None means only for loopback addresses, as engines do by default.
     """
 
     def __init__(
@@ -150,7 +157,7 @@ class RegistryClient:
         self._grants: dict[tuple[str, Challenge], _Grant] = {}
 
     async def resolve(self, repository: str, reference: str) -> str | None:
-        """Return the digest of a tag or digest, or None if the registry does not tell it.
+        """Resolve a tag or digest to a digest, or return None if the registry does not report it.
 
         Docker Hub does not count this request as a pull.
         """
@@ -180,14 +187,14 @@ class RegistryClient:
         return answer.body
 
     async def copy_blob(self, repository: str, blob: Descriptor, write: _Write) -> None:
-        """Pass the content of a blob of any size to `write`. The caller must verify it."""
+        """Stream a blob of any size to `write`. The caller must verify its digest."""
         if not _DIGEST.fullmatch(blob.digest):
             raise RegistryError(f"sent a manifest with the invalid digest {blob.digest[:200]!r}")
         url, max_bytes = self._locate(repository, f"blobs/{blob.digest}"), max(blob.size, MAX_DOCUMENT_BYTES)
         await self._request("GET", repository, url, max_bytes=max_bytes, is_blob=True, write=write)
 
     async def list_tags(self, repository: str) -> list[str]:
-        """Return the tags on all pages. A login may be allowed to pull, but not to list."""
+        """Return all tags of a repository, following pagination. Credentials may allow pulling but not listing."""
         url, size = self._locate(repository, "tags/list"), 0
         tags: list[str] = []
         seen = {url}
@@ -224,7 +231,7 @@ class RegistryClient:
         is_blob: bool = False,
         write: _Write | None = None,
     ) -> _Answer:
-        """Send a request, answer its challenges, and return the successful answer."""
+        """Send a request, authenticating when challenged, and return the successful response."""
 
         def build(place: httpx2.URL) -> httpx2.Request:
             headers = {} if is_list or is_blob else {"Accept": _ACCEPT}
@@ -235,7 +242,7 @@ class RegistryClient:
 
         granted: set[tuple[str, Challenge]] = set()
         for _ in range(_MAX_REDIRECTS):
-            # The digest of a blob makes up for a plain connection to the registry's storage.
+            # A blob is verified by its digest, so a redirect to plain HTTP storage is acceptable.
             answer = await self._follow(build, url, max_bytes, may_downgrade=is_blob, write=write)
             url, response = answer.response.url, answer.response
             challenge = parse_challenge(response.headers.get("WWW-Authenticate", ""))
@@ -262,11 +269,11 @@ class RegistryClient:
         return grant if grant is not None and anyio.current_time() < grant.until_s else None
 
     def _find_login(self, url: httpx2.URL) -> tuple[str, str] | None:
-        """Return the login for challenges from `url`. Servers to which the registry redirects get none."""
+        """Return the credentials for challenges from `url`, or None for a server that the registry redirected to."""
         return self._login if _server(url) == _server(self._url) else None
 
     async def _log_in(self, url: httpx2.URL, challenge: Challenge) -> _Grant:
-        """Answer the challenge that came from `url`."""
+        """Obtain an Authorization header that satisfies the challenge from `url`."""
         login = self._find_login(url)
         if not challenge.realm:
             assert login is not None
@@ -307,7 +314,10 @@ class RegistryClient:
         may_downgrade: bool = False,
         write: _Write | None = None,
     ) -> _Answer:
-        """Return the answer after redirects and pauses. `build` decides for each URL which credentials it gets."""
+        """Send a request, following redirects and retrying while the server is busy.
+
+        `build` creates the request for each URL, and so decides which credentials that URL gets.
+        """
         pauses_s, patience_s, redirects = list(_PAUSES_S), self._patience_s, 0
         while True:
             answer = await self._send(build(url), max_bytes, write)
@@ -328,7 +338,10 @@ class RegistryClient:
             await anyio.sleep(pause_s)
 
     async def _send(self, request: httpx2.Request, max_bytes: int, write: _Write | None) -> _Answer:
-        """`write` gets the body of a successful response, which is then not kept."""
+        """Send a single HTTP request and read its body, up to `max_bytes`.
+
+        If `write` is given, the body of a successful response is streamed to it instead of being buffered.
+        """
         pieces, size = [], 0
         try:
             response = await self._http.send(request, stream=True, follow_redirects=False)
@@ -372,7 +385,7 @@ def basic_authorization(username: str, password: str | None) -> str:
 
 
 def _server(url: httpx2.URL) -> str:
-    """Return the scheme, host and port. Messages have no more of a URL, whose query may be a signature."""
+    """Return a URL's scheme, host and port. Messages show only this much, because the query may hold a signature."""
     return f"{url.scheme}://{url.netloc.decode()}"
 
 
@@ -387,7 +400,7 @@ def _join(base: httpx2.URL, link: str) -> httpx2.URL:
     try:
         url = base.join(link)
         if url.scheme in ("http", "https") and url.host:
-            # Otherwise the HTTP client would send this login in place of the token.
+            # Otherwise the HTTP client would send the URL's credentials instead of the token.
             return url.copy_with(userinfo=b"") if url.userinfo else url
     except (httpx2.InvalidURL, ValueError) as error:
         raise RegistryError(f"sent an invalid URL: {error}") from None
@@ -402,7 +415,7 @@ def _decode(body: bytes, kind: type[T], name: str) -> T:
 
 
 def _read_message(body: bytes) -> str:
-    """Return the registry's own words about an error, in one printable line; "" if the body is not a registry's."""
+    """Extract the error message from a response body as one printable line, or "" if the format is unknown."""
     try:
         failure = _decode(body, _Failure, "error")
     except RegistryError:
@@ -420,5 +433,5 @@ async def _check_digest(content: bytes, digest: str) -> None:
 
 
 async def _run_by_size(size: int, work: Callable[[], T]) -> T:
-    """Run `work` on `size` bytes, in a thread if it would hold the event loop for several milliseconds."""
+    """Run `work`, which processes `size` bytes, in a thread if it would block the event loop for milliseconds."""
     return await anyio.to_thread.run_sync(work) if size > 1024 * 1024 else work()

@@ -1,4 +1,8 @@
-"""Logins to image registries, and which of them an image needs. Pure, except for the Protocol."""
+"""Image registry credentials, and choosing the right ones for an image.
+
+Credentials apply to a *place*: a registry host with an optional path prefix, such as ``ghcr.io/team``. Apart from
+implementations of `RegistryLogins`, nothing here does I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +19,12 @@ _API_PATHS = ("", "v1", "v2")
 
 
 class RegistryLogin(Struct, frozen=True, kw_only=True):
-    """A login to a registry.
+    """Credentials for an image registry.
 
     Attributes:
-        place: the registry's host, or a part of it, as in ``ghcr.io/team``.
-        username: "" if `password` is an identity token (OAuth 2), with which the engine gets its tokens.
-        source: where the login is from, for messages: ``secret 'ghcr'``.
+        place: the registry's host, optionally with a path prefix, as in ``ghcr.io/team``.
+        username: "" if `password` is an identity token (OAuth 2), which the engine exchanges for access tokens.
+        source: where the credentials come from, for messages: ``secret 'ghcr'``.
     """
 
     place: str
@@ -32,45 +36,45 @@ class RegistryLogin(Struct, frozen=True, kw_only=True):
         return [("place", self.place), ("source", self.source)]
 
     def __repr__(self) -> str:
-        # Without the password, in case that an error or a log line contains the login.
+        # Omit the password, in case the object ends up in an error or a log line.
         return f"RegistryLogin({self.place!r}, source={self.source!r})"
 
 
 class RegistryLogins(Protocol):
-    """The logins of the cluster's namespaces. They are read for each pull, so a changed login is used at once."""
+    """Looks up each namespace's registry credentials. They are read for every pull, so changes apply at once."""
 
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
-        """The login with which apps of `namespace` pull `image`; None if they have none. Raises LoginUnavailable."""
+        """Return the credentials with which apps in `namespace` pull `image`, or None. Raises LoginUnavailable."""
         ...
 
 
 class NoLogins:
-    """Implements `RegistryLogins` where there are none."""
+    """A `RegistryLogins` that never has any credentials."""
 
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
         return None
 
 
 def place_of(text: str) -> str:
-    """The place in a host or URL as people write it: ``docker.io`` for ``https://index.docker.io/v1/``."""
+    """Normalize a user-supplied registry host or URL, such as ``https://index.docker.io/v1/`` to ``docker.io``."""
     host, _, path = text.strip().rpartition("://")[2].rstrip("/").partition("/")
     host = _HUB if host.lower() in _HUB_NAMES else host.lower()
     return host if path in _API_PATHS else f"{host}/{path}"
 
 
 def api_host(host: str) -> str:
-    """The host that serves the registry's API, which for Docker Hub is not the one in the names of images."""
+    """Return the host that serves a registry's API. For Docker Hub, it differs from the host in image names."""
     return "registry-1.docker.io" if place_of(host) == _HUB else host
 
 
 def is_place(place: str) -> bool:
-    """Whether names of images can begin with `place`. Without a dot or a port, it would be a user of Docker Hub."""
+    """Return whether `place` starts with a registry host. Without a dot or a port, it would be a Docker Hub user."""
     host = place.partition("/")[0]
     return "." in host or ":" in host or host == "localhost"
 
 
 def usual_username(place: str) -> str:
-    """The user name with which a registry takes a token, for secrets without one."""
+    """Return the user name that a registry expects with a token, for secrets that specify no user name."""
     host = place.partition("/")[0]
     if host.endswith(".amazonaws.com"):
         return "AWS"
@@ -80,19 +84,19 @@ def usual_username(place: str) -> str:
 
 
 def best_place(image: str, places: Iterable[str]) -> str | None:
-    """The longest of `places` that contains `image`, which is any name of an image; None if there is none."""
+    """Return the longest of `places` that is a prefix of the normalized image name, or None."""
     host, _, path = repository(image).partition("/")
     name = f"{place_of(host)}/{path}"
     return max((place for place in places if f"{name}/".startswith(f"{place}/")), key=len, default=None)
 
 
 def host_of(image: str) -> str:
-    """The host of the image's registry."""
+    """Return the host of the image's registry."""
     return repository(image).partition("/")[0]
 
 
 def refusal(image: str, namespace: str, login: RegistryLogin | None, reason: str) -> str:
-    """The message for an image that its registry does not give to `login`."""
+    """Return the error message for a registry that denies access to `image` with the credentials `login`."""
     host = host_of(image)
     if login is not None:
         return f"no access to {image}: registry {host} rejects the credentials of {login.source}: {reason}"

@@ -1,11 +1,11 @@
-"""Keeps memory and process ids for the daemon, the engine and the system.
+"""Reserve memory and process ids for the daemon, the engine and the operating system.
 
-All containers of the node run below one control group, whose limits are the machine's capacity minus the reserve. If
-they reach these limits, the kernel kills a process or refuses a new one among the containers, and nowhere else. kubelet
-does the same with the group of its pods.
+All of the node's containers run under one parent cgroup, whose limits are the machine's capacity minus the reserve. If
+the containers reach these limits, the kernel kills or refuses processes only among the containers. kubelet does the
+same with the cgroup of its pods.
 
-With the cgroup driver systemd, the group is a slice and systemd sets its limits: it would reset limits that were
-written to the files.
+With the systemd cgroup driver, the parent is a slice and its limits are set through systemd, which would reset limits
+written directly to the cgroup files.
 
 Sources: runc, "systemd cgroup driver"; Docker, daemon/oci_linux.go (withCgroups); Podman, libpod/runtime_ctr.go.
 """
@@ -29,7 +29,7 @@ from runtime.engine.cgroups import CONTROLLERS, Cgroups, Controller
 log = structlog.get_logger()
 
 Amount = int | Literal["auto", "off"]
-"""A reserve as it is set: bytes or processes."""
+"""A configured reserve: a number of bytes or processes, "auto" or "off"."""
 GROUP = "hivemind"
 SLICE = "hivemind.slice"
 _BASE_BYTES = 256 << 20
@@ -37,15 +37,18 @@ _MOST_BYTES = 2 << 30
 _PIDS = 4096
 """Docker takes about 12 threads for each container, and a node has up to 253."""
 _LEAST: Mapping[Controller, int] = {"memory": 64 << 20, "pids": 64}
-"""A reserve that leaves less to the containers is a mistake."""
+"""The minimum to leave for containers. A reserve that leaves less is treated as a mistake."""
 _PROPERTIES: Mapping[Controller, str] = {"memory": "MemoryMax", "pids": "TasksMax"}
 _SYSTEMCTL_TIMEOUT_S = 20.0
 _RETRY_S = 60.0
 _UNITS = Path("/proc/1/root/run/systemd/system")
-"""The machine's, also for a daemon in a container that shares its processes."""
+"""The host's directory of runtime systemd units, also reachable from a container in the host's pid namespace."""
 _DROP_IN = "[Unit]\nDefaultDependencies=no\n"
-"""Otherwise a shutdown would stop the slice at once, and with it all containers by SIGTERM: before the daemon's
-handovers, and without their stop signals (systemd.slice(5), "Default Dependencies")."""
+"""A drop-in that exempts the slice from systemd's default shutdown ordering.
+
+Otherwise a shutdown would stop the slice at once, sending SIGTERM to all containers instead of their stop signals,
+before the daemon has handed over their work (systemd.slice(5), "Default Dependencies").
+"""
 
 
 class ReserveSettings(Struct, frozen=True):
@@ -56,7 +59,10 @@ class ReserveSettings(Struct, frozen=True):
 
 
 class Placement(Struct, frozen=True):
-    """How an engine makes the groups of its containers. `obstacle`: why they cannot have a common one, or ""."""
+    """How the engine creates its containers' cgroups.
+
+    `obstacle` says why the containers cannot share a parent cgroup, or is "" if they can.
+    """
 
     uses_systemd: bool = False
     obstacle: str = ""
@@ -67,14 +73,14 @@ class Placement(Struct, frozen=True):
 
 
 class Limits(Struct, frozen=True):
-    """What all containers together may use. `problems` says why a part of the reserve is missing."""
+    """The combined limits of all containers. `problems` says why any part of the reserve is not in effect."""
 
     amounts: Mapping[Controller, int] = {}
     problems: tuple[str, ...] = ()
 
     @property
     def pids_of_one(self) -> int | None:
-        """The default limit of a container. With all process ids, one would keep the others from starting."""
+        """The default pids limit of one container: half of the total, so that it cannot starve the others."""
         return self.amounts["pids"] // 2 if "pids" in self.amounts else None
 
     def __str__(self) -> str:
@@ -82,12 +88,16 @@ class Limits(Struct, frozen=True):
 
 
 def default_reserve(controller: Controller, capacity: int) -> int:
-    """At most a quarter, which on a small machine is no more than the daemon, the engine and the system use anyway."""
+    """Return the automatic reserve for a machine with this capacity.
+
+    It is capped at a quarter of the capacity, which on a small machine is no more than the daemon, the engine and the
+    system use anyway.
+    """
     return min(capacity // 4, min(_MOST_BYTES, _BASE_BYTES + capacity // 32) if controller == "memory" else _PIDS)
 
 
 def plan_limits(settings: ReserveSettings, placement: Placement, cgroups: Cgroups) -> Limits:
-    """The limits that this machine should have. It changes nothing."""
+    """Compute the desired combined limits for this machine, without applying them."""
     wanted: dict[Controller, Amount] = {"memory": settings.memory, "pids": settings.pids}
     if set(wanted.values()) == {"off"}:
         return Limits()
@@ -116,7 +126,7 @@ def plan_limits(settings: ReserveSettings, placement: Placement, cgroups: Cgroup
 
 
 def run_systemctl(arguments: Sequence[str]) -> None:
-    """Run the machine's systemctl, also from a container that shares its processes. Raises OSError."""
+    """Run the host's systemctl, even from a container in the host's pid namespace. Raises OSError."""
     in_container = not Path("/run/systemd/system").is_dir()
     command = [*(("nsenter", "--target", "1", "--mount", "--") if in_container else ()), "systemctl", *arguments]
     try:
@@ -130,7 +140,7 @@ def run_systemctl(arguments: Sequence[str]) -> None:
 
 
 class Reserve:
-    """The common group of this node's containers."""
+    """Maintains the limits of the parent cgroup that all of this node's containers share."""
 
     def __init__(
         self,
@@ -148,9 +158,10 @@ class Reserve:
         self._retry_at_s = 0.0
 
     async def ensure(self, placement: Placement) -> Limits:
-        """Give the group its limits, and return those that the kernel shows. Problems are logged, and never raised.
+        """Apply the parent cgroup's limits, and return the limits that the kernel then reports.
 
-        Call it before each start of a container: anyone may remove an empty group, and a machine can get more memory.
+        Problems are logged, never raised. Call this before every container start, because anyone may remove an empty
+        cgroup and a machine can gain memory.
         """
         async with self._lock:
             last = self._last
@@ -166,7 +177,7 @@ class Reserve:
         return limits
 
     async def recall(self, placement: Placement) -> Limits:
-        """Return the limits that `ensure` found last. Where they were incomplete, call it again."""
+        """Return the cached result of `ensure`, or call `ensure` again if that result had problems."""
         if self._last and self._last[0] == placement and not self._last[1].problems:
             return self._last[1]
         return await self.ensure(placement)
@@ -194,7 +205,7 @@ class Reserve:
         return Limits(amounts, tuple(problems))
 
     def _detach_from_shutdown(self) -> None:
-        """Raises OSError."""
+        """Install the drop-in that keeps systemd from stopping the slice early at shutdown. Raises OSError."""
         drop_in = self._units / f"{SLICE}.d" / "shutdown.conf"
         if self._units.is_dir() and not drop_in.exists():
             drop_in.parent.mkdir(exist_ok=True)
@@ -206,7 +217,7 @@ class Reserve:
                 raise
 
     def _set_limit(self, controller: Controller, placement: Placement, limit: int | None) -> None:
-        """Raises OSError."""
+        """Set one limit of the parent cgroup and verify that it took effect. Raises OSError."""
         group = placement.group
         if controller == "memory" and limit is not None and (used := self.cgroups.memory_bytes(group)) > limit:
             # The kernel would kill containers until they fit.

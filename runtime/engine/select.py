@@ -1,4 +1,4 @@
-"""Opens the container engine of a node, and selects one for a new node."""
+"""Open a node's container engine, or select one (Docker or the embedded engine) for a new node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _log = structlog.get_logger()
 async def open_engine(
     name: EngineName, *, docker_host: str | None, data_dir: Path, address: str, reserve: Reserve | None = None
 ) -> Engine:
-    """Open the engine, without checking that it answers.
+    """Open the engine, without checking that it responds.
 
     Args:
         docker_host: Docker's address; None means `$DOCKER_HOST`, or else the default socket.
@@ -45,12 +45,12 @@ async def open_engine(
 async def select_engine(
     kind: EngineKind, *, docker_host: str | None, data_dir: Path, address: str, reserve: Reserve | None = None
 ) -> Engine:
-    """Select and open the engine of a new node. `auto` selects Docker if it answers, or else the embedded engine.
+    """Select and open the engine of a new node. `auto` selects Docker if it responds, or else the embedded engine.
 
     The daemon's log records the choice and its reason. The other arguments are those of `open_engine`.
 
     Raises:
-        EngineUnavailable: `kind` is docker, and Docker does not answer.
+        EngineUnavailable: `kind` is docker, and Docker does not respond.
     """
     why = "it was asked for"
     if kind != "process":

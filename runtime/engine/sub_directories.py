@@ -1,4 +1,4 @@
-"""Directories within a volume that containers mount alone. The functions block, so call them in a worker thread."""
+"""Create a volume's subdirectory for a `sub_path` mount. The functions block, so use a worker thread."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ def make_sub_directory(root: Path, path: str) -> None:
     """Create the directory `path` in the volume at `root`, unless there is a directory or a file already.
 
     New directories have the owner and the permissions of `root`. Containers write to the volume, and the engine would
-    follow their symbolic links to any place of the machine, so `path` must contain none.
+    follow their symbolic links to anywhere on the host, so `path` must contain none.
 
     Raises:
-        InvalidSpec: a part of the path is a symbolic link, or a file with further parts behind it.
+        InvalidSpec: a path component is a symbolic link, or a component other than the last is a file.
         OSError: the disk failed.
     """
     folder = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
@@ -41,7 +41,7 @@ def make_sub_directory(root: Path, path: str) -> None:
 
 
 def _make(name: str, folder: int) -> bool:
-    """Whether the directory did not exist yet."""
+    """Create a directory, and return False if the name already existed."""
     try:
         os.mkdir(name, dir_fd=folder)
     except FileExistsError:

@@ -1,8 +1,8 @@
-"""Access to the containers of any node: logs, statistics, health and commands.
+"""Access to containers on any node: logs, statistics, health, commands and files.
 
-client    `ContainerGateway`: calls the services of a container's node
-local     this node's containers, by its agent and its engine, and their services
-logs      both ends of the streams of logs
-exec      both ends of commands in containers, and of connections to their ports
-ports     connects to ports of this node's containers
+client    `ContainerGateway`, which routes each request to the container's node
+local     serves those requests for this node's containers, using its agent and its engine
+logs      the client and server sides of log streaming
+exec      the client and server sides of commands in containers, and of connections to their ports
+ports     connects to the ports of this node's containers
 """

@@ -1,4 +1,4 @@
-"""Asks for logs, statistics, health and commands of any container, on this node or over the peer channel."""
+"""Request logs, statistics, health, commands and files of any container, on this node or on a peer."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ from runtime.peers.nodes import Nodes
 
 
 class ContainerGateway:
-    """Finds the node of a container, and serves those of this node. All methods raise GatewayError.
+    """Routes container requests to the container's node, and registers the handlers for this node's containers.
 
-    `container` names an init container or a sidecar of the task; "" is the main container.
+    In all methods, `container` names an init container or a sidecar of the task; "" means the main container. All
+    methods raise GatewayError.
     """
 
     def __init__(self, nodes: Nodes, local: NodeContainers) -> None:
@@ -37,11 +38,11 @@ class ContainerGateway:
         return await self._nodes.call(_node_of(task), STATS, _id_of(task, container))
 
     async def health(self, task: Task, *, container: str = "") -> HealthReport:
-        """Return the probe results of the task's node, newest first."""
+        """Return the container's health probe results from its node, newest first."""
         return await self._nodes.call(_node_of(task), HEALTH, _id_of(task, container))
 
     async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool) -> list[LayerData]:
-        """Return the databases and upload folders in the main container's own layer. See `LayerRequest`."""
+        """Find databases and upload folders stored in the main container's writable layer. See `LayerRequest`."""
         request = LayerRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
         return await self._nodes.call(_node_of(task), LAYER_DATA, request)
 
@@ -95,13 +96,13 @@ class ContainerGateway:
 
     @asynccontextmanager
     async def connect(self, task: Task, port: int) -> AsyncIterator[ExecStream]:
-        """Open a TCP connection to any port of the container, as a command whose input and output it carries."""
+        """Open a TCP connection to any port of the container, wrapped as an `ExecStream`."""
         async with self._nodes.call_streaming(_node_of(task), PORT, PortRequest(task_id=task.id, port=port)) as stream:
             yield stream
 
     @asynccontextmanager
     async def read_files(self, task: Task, path: str, *, container: str = "") -> AsyncIterator[AsyncIterator[bytes]]:
-        """Open a file or directory of the container as a tar archive, in pieces. The iterator raises GatewayError."""
+        """Stream a file or directory of the container as a tar archive, in chunks. The iterator raises GatewayError."""
         request = FileRequest(_id_of(task, container), path)
         async with self._nodes.call_streaming(_node_of(task), READ_FILES, request) as pieces:
             yield pieces

@@ -1,7 +1,7 @@
-"""Runs commands in containers of other nodes, and connects to their ports, as an `ExecStream` over the peer channel.
+"""Run commands in containers on other nodes and connect to their ports, over the peer channel.
 
-The client sends frames of `_Input`. The container's node sends frames of `Response`: first an empty one or an error,
-and then `_Output`, the last of which has the exit code.
+Both appear to the caller as an `ExecStream`. The client sends `_Input` frames. The container's node sends `Response`
+frames: first an empty frame or an error, and then `_Output` frames, the last of which has the exit code.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ _Command: TypeAlias = AbstractAsyncContextManager[ExecStream]
 
 
 class ExecRequest(Struct, frozen=True, kw_only=True):
-    """A command to run. With `tty`, it has a terminal, and all its output is stdout.
+    """A request to run a command in a container. With `tty`, it gets a terminal and all its output is stdout.
 
-    Older nodes ignore `user` and `workdir`, which are by default those of the container.
+    `user` and `workdir` default to the container's. Nodes with older versions ignore them.
     """
 
     task_id: str
@@ -40,14 +40,14 @@ class ExecRequest(Struct, frozen=True, kw_only=True):
 
 
 class PortRequest(Struct, frozen=True, kw_only=True):
-    """A TCP connection to a port of the container."""
+    """A request for a TCP connection to a port of the container."""
 
     task_id: str
     port: int
 
 
 class _Input(Struct, frozen=True, omit_defaults=True):
-    """Exactly one of: data for stdin, the end of stdin, and the terminal's new size as (columns, rows)."""
+    """An input frame with exactly one of: stdin data, end of stdin, or a new terminal size as (columns, rows)."""
 
     data: bytes = b""
     eof: bool = False
@@ -106,9 +106,10 @@ class RemoteExec:
 
 
 def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> StreamingService[[Q], _Command]:
-    """Return a service that opens an ExecStream. Leaving the context also closes the stream at the container's node.
+    """Define a peer service that opens an `ExecStream`.
 
-    With `discards_input`, leaving also drops the input that has not been sent: a command may never read it.
+    Leaving the client's context also closes the stream on the container's node. With `discards_input`, it also drops
+    any unsent input, because a command may never read it.
     """
 
     @asynccontextmanager
@@ -168,7 +169,11 @@ async def _receive_input(command: ExecStream, stream: PeerStream, scope: trio.Ca
 
 
 async def _end_with_client(stream: PeerStream, scope: trio.CancelScope) -> None:
-    """Also if the command does not read its input, so that the end of the stream is not read either."""
+    """Cancel `scope` when the client disconnects.
+
+    This is needed when the command does not read its input, because the end of the input stream is then never read
+    either.
+    """
     await stream.left()
     scope.cancel()
 

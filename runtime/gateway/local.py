@@ -1,4 +1,4 @@
-"""The containers of this node, for its own gateway and for those of other nodes."""
+"""Serve container gateway requests (logs, statistics, exec, files) for the containers on this node."""
 
 from __future__ import annotations
 
@@ -42,18 +42,18 @@ from runtime.peers.pieces import declare_download, declare_upload
 from runtime.peers.responses import GATEWAY_ERRORS
 
 _PARALLEL_REQUESTS = 16
-"""Requests for CPU times that the engine gets at once."""
+"""The maximum number of concurrent CPU time requests to the engine."""
 
 
 class FileRequest(Struct, frozen=True):
-    """A file or directory of a container."""
+    """A request that names a file or directory in a container."""
 
     task_id: str
     path: str
 
 
 class FormerRequest(Struct, frozen=True, kw_only=True):
-    """Selects removed containers whose logs the node still has: those of an app or job, or the one with this id."""
+    """A query for removed containers whose logs the node has retained, by app or job, or by container id."""
 
     namespace: str = ""
     app: str = ""
@@ -62,18 +62,18 @@ class FormerRequest(Struct, frozen=True, kw_only=True):
 
 STATS = Service("container.stats", str, ContainerStats)
 CPU_TIMES = Service("container.cpu", list[str], dict[str, CpuTime])
-"""By task id; tasks that do not run on the node are left out."""
+"""Returns CPU times by task id. Tasks that are not running on the node are omitted."""
 HEALTH = Service("container.health", str, HealthReport)
 LAYER_DATA = Service("container.layer", LayerRequest, list[LayerData])
 FORMER = Service("container.former", FormerRequest, list[FormerContainer])
 NODE_HISTORY = Service("node.history", NOTHING, list[NodeVitals])
-"""The node's samples of the last minutes, oldest first."""
+"""Returns the node's metrics samples of the last few minutes, oldest first."""
 READ_FILES = declare_download("container.files.read", FileRequest, GATEWAY_ERRORS)
 WRITE_FILES = declare_upload("container.files.write", FileRequest, NOTHING, GATEWAY_ERRORS, GatewayError)
 
 
 class TaskContainers(Protocol):
-    """The agent's knowledge of this node's tasks."""
+    """The node agent's view of the containers and health of this node's tasks."""
 
     def container(self, task_id: str) -> ContainerState | None: ...
     def health(self, task_id: str) -> HealthReport | None: ...
@@ -96,7 +96,10 @@ def _translated(task_id: str, path: str = "") -> Iterator[None]:
 
 
 class NodeContainers:
-    """This node's containers, by its agent and its engine. All methods raise GatewayError."""
+    """The request handlers for this node's containers, backed by its agent and its engine.
+
+    All methods raise GatewayError.
+    """
 
     def __init__(
         self,
@@ -172,7 +175,7 @@ class NodeContainers:
             return
         first: deque[LogLine] = deque(maxlen=request.tail)
         if request.tail is not None:
-            # The last lines are those with the text, so search all that there are before following new ones.
+            # `tail` counts matching lines, so search the whole existing log before following new lines.
             now_s = time.time()
             until_s = now_s if request.until_s is None else min(now_s, request.until_s)
             async with self._all_lines(replace(request, tail=None, until_s=until_s, follow=False)) as lines:
@@ -189,7 +192,7 @@ class NodeContainers:
     async def _all_lines(self, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
         kept, task_id = self._kept_logs, request.task_id
         container = self._tasks.container(task_id)
-        # The log of a stopped container is kept right before its removal.
+        # A stopped container's log is saved just before the container is removed.
         if kept is not None and (container is None or container.status == "exited") and kept.has(task_id):
             yield kept.lines(task_id, tail=request.tail, since_s=request.since_s, until_s=request.until_s)
             return
@@ -246,7 +249,7 @@ class NodeContainers:
 
 
 class _TranslatedPieces(AsyncIterator[bytes]):
-    """The pieces of an archive from an engine, whose errors are translated to GatewayError."""
+    """An iterator over an archive's chunks from an engine, which translates errors to GatewayError."""
 
     def __init__(self, pieces: AsyncIterator[bytes], task_id: str) -> None:
         self._pieces = pieces

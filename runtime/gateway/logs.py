@@ -1,4 +1,4 @@
-"""Both ends of the stream with the log of a container on another node."""
+"""The client and server sides of streaming a container's log from another node."""
 
 from __future__ import annotations
 
@@ -20,13 +20,14 @@ from runtime.peers.responses import GATEWAY_ERRORS, Response
 
 _FRAME_BYTES = 256 * 1024
 _LINE_BYTES = 64
-"""The size of a line in a frame, beside its text."""
+"""The estimated overhead of each line in a frame, in addition to its text."""
 
 
 class LogRequest(Struct, frozen=True, kw_only=True):
-    """The last `tail` lines (None: all) between two times in Unix seconds; with `follow`, also new lines.
+    """A request for a container's last `tail` log lines (None for all) between two Unix times.
 
-    With `search`, only matching lines count. Nodes of older versions ignore it.
+    With `follow`, new lines are streamed too. With `search`, only matching lines count; nodes with older versions
+    ignore it.
     """
 
     task_id: str
@@ -42,7 +43,7 @@ _OpenLog = Callable[[LogRequest], AbstractAsyncContextManager[AsyncIterator[LogL
 
 @asynccontextmanager
 async def _read_remote_log(nodes: Nodes, node_id: str, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
-    """Open the lines of a log on another node, in batches. Raises GatewayError, also from the iterator."""
+    """Stream a container's log from another node, in batches. Raises GatewayError, also from the iterator."""
     with GATEWAY_ERRORS.translate(node_id, decodes=False):
         async with nodes.open_stream(node_id, LOGS.name, request) as stream:
             lines = _RemoteLines(node_id, FrameReader(stream))
@@ -51,7 +52,7 @@ async def _read_remote_log(nodes: Nodes, node_id: str, request: LogRequest) -> A
 
 
 class _LinesResponse(Struct, frozen=True):
-    """A Response with lines. Decoding them directly is three times as fast as decoding a Response and converting it."""
+    """A `Response` whose value is log lines. Decoding it directly is three times as fast as converting afterwards."""
 
     value: LogLines | None = None
     error: str = ""
@@ -59,7 +60,7 @@ class _LinesResponse(Struct, frozen=True):
 
 
 class _RemoteLines(AsyncIterator[LogLines]):
-    """The lines of a container on another node."""
+    """An iterator over batches of log lines received from another node."""
 
     def __init__(self, node_id: str, frames: FrameReader) -> None:
         self._node_id = node_id
@@ -77,7 +78,7 @@ class _RemoteLines(AsyncIterator[LogLines]):
         raise StopAsyncIteration
 
     async def _next(self) -> LogLines | None:
-        """The lines of the next frame; None at the end."""
+        """Return the lines of the next frame, or None at the end."""
         with GATEWAY_ERRORS.translate(self._node_id):
             data = await self._frames.next()
             if data is None:

@@ -1,4 +1,4 @@
-"""Connects to ports of this node's containers, also to those that only listen inside the container."""
+"""Open TCP connections to this node's containers, including to ports that listen only on their loopback."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _READ_BYTES = 64 * 1024
 
 
 class PortStream:
-    """A TCP connection as an `ExecStream`: its input is sent, and what arrives is its stdout."""
+    """A TCP connection wrapped as an `ExecStream`: input is sent to the port, and received data is stdout."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
@@ -46,11 +46,11 @@ class PortStream:
 async def open_port(
     container: ContainerState, task_id: str, port: int, *, own_network: bool
 ) -> AsyncIterator[PortStream]:
-    """Raises GatewayError.
+    """Connect to a TCP port of a running container, and yield the connection. Raises GatewayError.
 
     Args:
-        own_network: whether containers have addresses of their own. Otherwise only declared ports are reached, since
-            the others may be those of the machine.
+        own_network: whether containers have their own IP addresses. If not, only declared ports may be reached, since
+            any other port may belong to the host.
     """
     if container.status != "running" or container.address is None:
         raise ContainerGone(f"container {task_id} is not running, or has no network")
@@ -65,7 +65,7 @@ async def open_port(
 
 
 async def _connected(container: ContainerState, address: str, port: int) -> trio.SocketStream | None:
-    """None if the connection is refused. Raises GatewayError."""
+    """Connect to the container's address, or else to its loopback. Returns None if refused. Raises GatewayError."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
             return await trio.open_tcp_stream(address, port)
@@ -82,7 +82,10 @@ async def _connected(container: ContainerState, address: str, port: int) -> trio
 
 
 def _loopback(address: str, port: int) -> socket.socket:
-    """A connection inside the container's network. Raises OSError, also if this is another network."""
+    """Connect to loopback from inside the container's network namespace.
+
+    Raises OSError if that fails, or if the current namespace is not the container's.
+    """
     with socket.socket() as probe:
         # Only the container has this address. The pid may be that of a process on another machine.
         probe.bind((address, 0))

@@ -1,18 +1,18 @@
 """Health checks of running containers, and their post-start and pre-stop actions.
 
-plan       pure: derives what to probe, and how to judge the results, from the checks and a container
-tracker    pure: derives the health of a container from the results of one check
-checkup    pure: which checks of a container run now, and its health from the results of all of them
+plan       derives what to probe, and how to evaluate the results, from the checks and a container (no I/O)
+tracker    derives a container's health from the results of one check (no I/O)
+checkup    decides which checks are due, and combines all their results into one health (no I/O)
 probes     runs one probe or action: a command, an HTTP or gRPC request, or a TCP connection
-grpc_health   pure: the messages of the gRPC health service
-port_verdict  pure: whether a container listens on the ports of its routes or the published ones, or has the wrong port
-port_check    probes these ports until they listen
-inferred_ports   pure: for which other ports a new container waits, and for how long
-listener_check   watches where a container listens, and ends that wait
-postgres_ping    asks a PostgreSQL whether it accepts connections
-sockets    reads where a container's processes listen
+grpc_health  the messages of the gRPC health service (no I/O)
+port_verdict  decides whether a container listens on its routed or published ports, or on the wrong port (no I/O)
+port_check  probes those ports until they accept connections
+inferred_ports  decides which other ports a new container must open to be ready, and how long to wait (no I/O)
+listener_check  polls a container's listening sockets, and ends the wait for inferred ports
+postgres_ping  asks a PostgreSQL server whether it accepts connections
+sockets    reads the listening sockets of a container's processes
 prober     runs the checks of this node's containers periodically, and stores their results
 
-`runtime.tasks.probing` derives the checks and actions of a container from its spec and its state, which has the
-engine's id and the address. `Prober.start` runs the checks after each start, and calls back with each new verdict.
+`runtime.tasks.probing` derives a container's checks and actions from its spec and its state, which has the engine's id
+and the address. `Prober.start` runs the checks after each start, and calls back with each new verdict.
 """

@@ -1,4 +1,4 @@
-"""Derives the health of a container from the results of all its checks. Pure.
+"""Combine a container's startup, health and readiness checks into a single health verdict. Does no I/O.
 
 Sources: Kubernetes, "Configure Liveness, Readiness and Startup Probes", and "Container Lifecycle Hooks".
 """
@@ -27,9 +27,9 @@ POST_START = "post_start"
 class Verdict(Struct, frozen=True):
     """The combined result of a container's checks.
 
-    `unhealthy` asks for a restart, `unready` only keeps requests away. `message` comes from the check that decided, and
-    begins with its name unless the container has only a health check. From the check in `findings` follows which
-    checks have passed, also after a restart of the daemon.
+    `unhealthy` calls for a restart, whereas `unready` only withholds requests. `message` comes from the deciding check,
+    and begins with that check's name unless the container has only a health check. `findings` names the pending check,
+    which shows which checks have already passed, even after a daemon restart.
     """
 
     health: Health
@@ -43,7 +43,7 @@ class Verdict(Struct, frozen=True):
 
     @property
     def awaits_post_start(self) -> bool:
-        """Whether `post_start` runs or has failed."""
+        """Whether the `post_start` action is still running or has failed."""
         return self.check == POST_START
 
     @property
@@ -53,25 +53,28 @@ class Verdict(Struct, frozen=True):
 
 
 def blame_check(health: Health, check: str, message: str) -> Verdict:
-    """Return a verdict for which `check` is the reason."""
+    """Return a verdict that names `check` as the cause of `health`."""
     return Verdict(health, message, (TaskFinding(FindingKind.PENDING_CHECK, check=check),))
 
 
 def first_verdict(checks: Checks | None) -> Verdict:
-    """The verdict on a container that has just started. One without checks serves at once."""
+    """Return the initial verdict for a container that has just started. Without checks, it is healthy at once."""
     if checks is None or checks.post_start is None:
         return Verdict(Health.HEALTHY if checks is None else Health.STARTING)
     return blame_check(Health.STARTING, POST_START, f"{POST_START} is running")
 
 
 def adopt_verdict(status: TaskStatus) -> Verdict:
-    """Return the verdict of the checks in the status of a running task, whose message can be about something else."""
+    """Recover the checks' verdict from a running task's stored status.
+
+    The status message is kept only if it is about a check, since it can also be about something else.
+    """
     finding = status.find(FindingKind.PENDING_CHECK)
     return Verdict(status.health) if finding is None else Verdict(status.health, status.message, (finding,))
 
 
 def _shorten(message: str) -> str:
-    """Keep only the last line of a command's output, because tables and progress lines show the verdict.
+    """Keep only the last line of a check command's output, because verdicts are shown in tables and progress lines.
 
     curl, for example, prints a progress meter before its error. The history has the whole output.
     """
@@ -79,12 +82,14 @@ def _shorten(message: str) -> str:
 
 
 class Checkup:
-    """The checks of one run of a container. The caller runs those in `due`, and records their results.
+    """The state of all health checks during one run of a container.
+
+    The caller runs the checks listed in `due`, and records their results here.
 
     Args:
-        since: the verdict so far. Checks that it says have passed are not repeated.
-        now_s: the current time, by the clock of all later calls.
-        history: the records of earlier runs.
+        since: the previous verdict. Checks that it shows as passed are not repeated.
+        now_s: the current time, on the same clock as all later calls.
+        history: the health records of earlier runs.
     """
 
     def __init__(self, checks: Checks, *, since: Verdict, now_s: float, history: Iterable[HealthRecord] = ()) -> None:
@@ -95,7 +100,7 @@ class Checkup:
         self.awaits_post_start = checks.post_start is not None and since.awaits_post_start
         self._awaits_startup = checks.startup is not None and since.awaits_startup
         self._trackers: dict[CheckName, HealthTracker] = {}
-        # Each check's failures in a row, also those that do not count because the container starts.
+        # Each check's consecutive failures, including those that do not count because the container is still starting.
         self._failures: dict[CheckName, int] = {}
         self._messages: dict[CheckName, str] = {}
         self._has_waited = False
@@ -115,7 +120,7 @@ class Checkup:
 
     @property
     def due(self) -> tuple[CheckName, ...]:
-        """The checks that run now. They change when the startup check passes."""
+        """The checks that should be running now. They change when the startup check passes."""
         if self.awaits_post_start:
             return ()
         if self._awaits_startup:
@@ -129,10 +134,10 @@ class Checkup:
         return plan
 
     def pause_s(self, name: CheckName, now_s: float) -> float:
-        """The pause before the next probe.
+        """Return the delay before the next probe of the check `name`.
 
-        After an earlier check has passed, the first probe follows at once. The pauses of startup and readiness checks
-        then double, so that containers serve soon after they can.
+        Once the preceding check has passed, the first probe follows at once. The delays of startup and readiness checks
+        then start short and double, so that containers get traffic soon after they are ready.
         """
         failures = self._failures.get(name)
         if failures is None and self._has_waited:
@@ -171,7 +176,7 @@ class Checkup:
         return self._conclude(verdict, now_s, message)
 
     def _combined(self) -> tuple[Health, CheckName | None]:
-        """The container's health, and the check whose failures are the reason."""
+        """Return the container's overall health, and the name of the check whose failures caused it, if any."""
         if self._startup_failed:
             return Health.UNHEALTHY, "startup_check"
         if self._awaits_startup:
@@ -184,10 +189,10 @@ class Checkup:
         return self._health_by("readiness_check")
 
     def _is_late(self, now_s: float) -> bool:
-        """Whether the startup check has failed too often.
+        """Return whether the startup check has used up both its allowed failures and its allowed time.
 
-        It may run more often than its interval says, so that containers serve soon after their start. This must not
-        shorten the time that they have.
+        It may be probed more often than its interval, so that containers get traffic soon after starting. That must not
+        shorten the time that they are given.
         """
         rules = self.plan("startup_check").rules
         late_s = rules.start_period_s + rules.interval_s * (rules.unhealthy_threshold - 1)
@@ -203,9 +208,9 @@ class Checkup:
         return health, None if health is Health.HEALTHY else name
 
     def _is_told(self, name: CheckName) -> bool:
-        """Whether a container that starts reports its latest failure: the second, fourth, eighth and so on.
+        """Return whether to report a starting container's latest failure: only the 2nd, 4th, 8th and so on.
 
-        Each report is a log entry of the whole cluster. The history has all failures.
+        Each report is an entry in the cluster's Raft log. The local history has all failures.
         """
         failures = self._failures[name]
         starting = self._trackers[name].health is Health.STARTING
@@ -217,12 +222,12 @@ class Checkup:
         return verdict
 
     def note(self, record: HealthRecord) -> None:
-        """Record a health that no probe found."""
+        """Record a health state that did not come from a probe."""
         self.verdict = Verdict(record.health, record.message)
         self.history.appendleft(record)
 
     def report(self) -> HealthReport:
-        # Failures of a readiness check keep requests away from the first one on.
+        # A readiness check withholds requests from its first failure on.
         trackers = self._trackers.values()
         failures = self._failures.values() if self._is_named else [each.consecutive_failures for each in trackers]
         return HealthReport(
@@ -234,24 +239,30 @@ class Checkup:
 
 
 READY_WITHIN_S = 600.0
-"""A container that is not ready after this time is unready, which raises an alert. Kubernetes gives new replicas as
-much time (`progressDeadlineSeconds`)."""
+"""A container that is not ready after this long becomes unready, which raises an alert.
+
+Kubernetes gives new replicas the same time (`progressDeadlineSeconds`).
+"""
 _EARLIER_LINES = re.compile(r"(exit code -?\d+: ).*[\r\n]\s*", re.DOTALL)
 _TOLD_FROM = 2
-"""Many servers refuse the first probe, because they are not listening yet."""
+"""The first failure count that is reported. Many servers refuse the first probe, because they are not listening yet."""
 
 
 def await_first_pass(plan: ProbePlan) -> ProbePlan:
-    """Return the health check of a container with data, whose start may be a crash recovery of any length.
+    """Adjust a stateful container's health check so that it causes no restart before its first pass.
 
-    A restart would begin that recovery again, so the container is starting at first, and later unready.
+    The start may be a crash recovery of any length, which a restart would begin again. So until the check passes, the
+    container is reported as starting and later as unready.
     """
     start_period_s = max(READY_WITHIN_S, plan.rules.start_period_s)
     return replace(plan, rules=replace(plan.rules, start_period_s=start_period_s, awaits_first_pass=True))
 
 
 def _patient(plan: ProbePlan | None, least_s: float) -> ProbePlan | None:
-    """The plan with a start period of at least `least_s`: probes are then more frequent, and failures do not count."""
+    """Return the plan with a start period of at least `least_s`.
+
+    During the start period, probes are more frequent and failures do not count.
+    """
     if plan is None:
         return None
     return replace(plan, rules=replace(plan.rules, start_period_s=max(least_s, plan.rules.start_period_s)))

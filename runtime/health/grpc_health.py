@@ -1,4 +1,4 @@
-"""The messages of the gRPC health service. Pure.
+"""Encode requests and decode responses of the gRPC health checking protocol. Does no I/O.
 
 https://grpc.io/docs/guides/health-checking
 """
@@ -15,7 +15,7 @@ _CODES = {"5": "the server does not know the service", "12": "the server has no 
 
 
 def request(service: str) -> bytes:
-    """The body of a request about `service`: a HealthCheckRequest."""
+    """Encode a HealthCheckRequest for `service` as a gRPC request body."""
     name = service.encode()
     message = b"\x0a" + _varint(len(name)) + name if name else b""
     return b"\0" + len(message).to_bytes(4, "big") + message
@@ -30,9 +30,9 @@ def _varint(number: int) -> bytes:
 
 
 def problem(http_status: int, headers: Mapping[str, str], body: bytes) -> str:
-    """Why the answer is not SERVING; "" if it is.
+    """Return why a health check response is not SERVING, or "" if it is.
 
-    An error has no body, and its code is in the headers.
+    An error response has no body, and its code is in the headers.
     """
     if http_status != 200:
         return f"status {http_status}"

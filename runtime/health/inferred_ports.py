@@ -1,4 +1,8 @@
-"""Decides for which inferred ports a new container waits, and when it has waited enough. Pure."""
+"""Infer which ports a new container must listen on before it counts as ready, and how long to wait.
+
+This gives a readiness signal to containers without checks. The ports come from the container's predecessor, from the
+app's declared ports, or from the image's `EXPOSE`. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -20,23 +24,28 @@ from runtime.health.port_verdict import describe_closed
 POSTGRES_PORT = 5432
 FIRST_EPHEMERAL_PORT = 32768
 KNOWN_LIMIT_S, GUESSED_LIMIT_S = 240.0, 60.0
-"""The longest wait for ports on which the app has listened before, and for those that are only declared.
-Both are below the default `--timeout` of commands."""
+"""The maximum wait for ports that the app has listened on before, and for ports that are only declared.
+
+Both are below the default `--timeout` of commands.
+"""
 _OTHER_PORTS_S = 10.0
 """A program that has listened on unexpected ports for this long is configured to use those."""
 _FEWER_PORTS_S = 60.0
-"""Programs often open a metrics or cluster port long before the main one. But a new version may also drop a port."""
+"""How long to wait for the remaining ports once some of the predecessor's ports are open.
+
+Programs often open a metrics or cluster port long before the main one. But a new version may also drop a port.
+"""
 _SHELLS = ("sh", "ash", "bash", "dash")
 _PREFIXES = ("exec", "docker-entrypoint.sh")
 
 
 class Listening(Struct, frozen=True):
-    """The result of a check of a container's sockets.
+    """The result of one poll of a container's listening sockets.
 
     Attributes:
-        listens: whether other containers can reach any socket; None if this daemon cannot see them.
-        ports: the first TCP container ports among these.
-        waiting: the verdict for as long as the container waits for its inferred ports.
+        listens: whether other containers can reach any socket; None if this daemon cannot see the sockets.
+        ports: the lowest TCP container ports among the reachable sockets.
+        waiting: the container's verdict while it is still waiting for its inferred ports, otherwise None.
     """
 
     listens: bool | None
@@ -45,14 +54,14 @@ class Listening(Struct, frozen=True):
 
 
 class PortWait(Struct, frozen=True, kw_only=True):
-    """The wait of one run of a container.
+    """The ports that a newly started container must open before it is ready, and the time limit for that.
 
     Attributes:
-        source: the predecessor's `ports` and the declared ones are all awaited. With those of an image, any port is
-            enough, because images expose optional ports, and settings choose others.
+        source: where `ports` came from. All of the predecessor's or declared ports are awaited. For an image's ports,
+            any open port is enough, because images expose optional ports and settings can choose others.
         alternatives: declared ports that the predecessor did not use. The service may have moved to one of them.
-        is_postgres: whether any port is that of a PostgreSQL.
-        limit_s: since the container's start.
+        is_postgres: whether every port is to be treated as a PostgreSQL server's.
+        limit_s: the time limit, counted from the container's start.
     """
 
     replica: str
@@ -63,13 +72,13 @@ class PortWait(Struct, frozen=True, kw_only=True):
     is_postgres: bool = False
 
     def is_listening(self, seen: frozenset[int], unchanged_s: float) -> bool:
-        """Return whether `seen`, on which the container has listened for `unchanged_s`, are all that it will open."""
+        """Return whether the open ports `seen`, unchanged for `unchanged_s`, are all that the container will open."""
         missing, others = self.ports - seen, seen - self.ports
         if not seen:
             return False
         if self.is_postgres or self.source == "image" or not self.alternatives.isdisjoint(seen):
             return True
-        # The kernel chooses another number at each start for a program that binds port 0.
+        # A program that binds port 0 gets a different number from the kernel at each start.
         random = [port for port in others if port >= FIRST_EPHEMERAL_PORT]
         if len(missing) <= len(random) and all(port >= FIRST_EPHEMERAL_PORT for port in missing):
             return True
@@ -77,11 +86,13 @@ class PortWait(Struct, frozen=True, kw_only=True):
         return unchanged_s >= (_FEWER_PORTS_S if is_partial else _OTHER_PORTS_S)
 
     def list_postgres_ports(self, seen: frozenset[int]) -> list[int]:
-        """Return the ports that may be open while their server still rejects all clients."""
+        """Return the open ports that may belong to a PostgreSQL server, which can listen but still reject clients."""
         return sorted(seen if self.is_postgres else seen & {POSTGRES_PORT})
 
     def describe(self, seen: frozenset[int] = frozenset(), *, is_rejecting: bool = False) -> Verdict:
-        """Return the verdict during the wait. `is_rejecting`: whether a PostgreSQL listens, but is still starting."""
+        """Return the verdict to show while waiting. `is_rejecting` means that PostgreSQL listens but is still
+        starting.
+        """
         closed = self.list_postgres_ports(seen) if is_rejecting else self.ports - seen
         reason = describe_closed(self.replica, closed, is_late=False)
         if is_rejecting:
@@ -93,11 +104,11 @@ class PortWait(Struct, frozen=True, kw_only=True):
 def plan_wait(
     expected: ExpectedPorts, image_ports: frozenset[int], *, has_check: bool, has_awaited: bool
 ) -> PortWait | None:
-    """Return the wait of a container that has just started; None if it has none.
+    """Decide which ports a newly started container must open. Returns None if there is nothing to wait for.
 
     Args:
-        has_check: whether a check decides about its readiness, or the user has disabled checks.
-        has_awaited: whether it waits for routed or published ports, which then stand for the declared ones.
+        has_check: whether a check determines the container's readiness, or the user has disabled checks.
+        has_awaited: whether it already waits for routed or published ports, which then replace the declared ones.
     """
     if has_check and not expected.is_postgres:
         return None
@@ -128,7 +139,7 @@ def plan_wait(
 def list_image_ports(image: ImageRef, entrypoint: Sequence[str] | None, args: Sequence[str] | None) -> tuple[int, ...]:
     """Return the ports of `EXPOSE`, if the container runs the image's server and not a worker or a script.
 
-    `entrypoint` and `args` replace those of the image, unless they are None.
+    `entrypoint` and `args` override those of the image, unless they are None.
     """
     if entrypoint is None and (not args or args[0].startswith("-")):
         return image.ports
@@ -141,7 +152,7 @@ def list_image_ports(image: ImageRef, entrypoint: Sequence[str] | None, args: Se
 
 
 def _find_last_command(words: Sequence[str]) -> list[str]:
-    """Return the words of the command that keeps running, with the program's name instead of its path."""
+    """Extract the long-running command from a command line, with the program's base name instead of its path."""
     if len(words) >= 3 and posixpath.basename(words[0]) in _SHELLS and re.fullmatch(r"-[a-z]*c", words[1]):
         words = re.split(r"&&|;|\n", words[2].replace("\\\n", " ").strip())[-1].split()
     while words and posixpath.basename(words[0]) in _PREFIXES:

@@ -1,4 +1,4 @@
-"""Watches where a container listens: whether it is a server, and whether its inferred ports are open."""
+"""Poll a container's listening sockets, to learn whether it is a server and its expected ports are open."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from runtime.health.inferred_ports import Listening, PortWait
 
 _MAX_PAUSE_S = 15.0
 _WAITING, _SILENT, _LISTENING = (0.1, 0.04), (0.25, 0.1), (1.0, 0.25)
-"""The shortest pause between two checks, and the pause as a share of the time so far."""
+"""The poll timing in each phase: the minimum interval, and the interval as a fraction of the elapsed time."""
 _SETTLED_AFTER_S = 120.0
-"""A server that has kept its ports for this long is not watched any more."""
+"""Polling stops once a server's ports have been unchanged for this long."""
 _MAX_BLIND_CHECKS = 3
 _MAX_PORTS = 16
 
@@ -23,7 +23,10 @@ _MAX_PORTS = 16
 async def watch_listeners(
     container: ContainerState, wait: PortWait | None, *, age_s: float, changed: Callable[[Listening], None]
 ) -> None:
-    """Call `changed` with each new result, until the ports have settled. `age_s`: how long the container has run."""
+    """Poll the container's sockets and call `changed` with each new result, until its ports have settled.
+
+    `age_s` is how long the container has been running.
+    """
     began_at_s = trio.current_time()
     started_at_s = changed_at_s = began_at_s - max(0.0, age_s)
     container_ports = {port: container_port for container_port, port in container.port_map.items()}
@@ -55,7 +58,7 @@ async def watch_listeners(
 async def _judge(
     wait: PortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
 ) -> Verdict | None:
-    """Return why the container still waits; None if it is ready."""
+    """Return a verdict that explains what the container is still waiting for, or None if it is ready."""
     if not wait.is_listening(ports, unchanged_s):
         return wait.describe(ports)
     for port in wait.list_postgres_ports(ports):

@@ -1,4 +1,4 @@
-"""Derives what to probe in a running container, and how results count, from its checks and actions. Pure."""
+"""Turn a running container's health checks and lifecycle actions into probe targets and rules. Does no I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from runtime.labels import SECRET_VARIABLES
 
 
 class CommandTarget(Struct, frozen=True):
-    """A command to run in the container. `secrets_file` has the values of its references; "" if it has none."""
+    """A command to run in the container.
+
+    `secrets_file` holds the values of the secret variables that the command references; "" if it references none.
+    """
 
     engine_id: str
     command: tuple[str, ...]
@@ -24,14 +27,14 @@ class CommandTarget(Struct, frozen=True):
 
 
 class TcpTarget(Struct, frozen=True):
-    """A TCP connection to the container. The probe fails if the container has no address or no port."""
+    """A TCP connection probe. It fails if the container has no address or no port."""
 
     address: str | None
     port: int | None
 
 
 class HttpTarget(Struct, frozen=True, kw_only=True):
-    """A GET request to the container. `statuses` are the ranges of statuses that pass, each with both ends."""
+    """An HTTP GET probe. `statuses` lists the inclusive ranges of status codes that pass."""
 
     address: str | None
     port: int | None
@@ -43,7 +46,7 @@ class HttpTarget(Struct, frozen=True, kw_only=True):
 
 
 class GrpcTarget(Struct, frozen=True):
-    """A request to the container's gRPC health service about `service`; "" for the whole server."""
+    """A gRPC health probe for `service`, or for the whole server if `service` is ""."""
 
     address: str | None
     port: int | None
@@ -54,9 +57,9 @@ Target = CommandTarget | TcpTarget | HttpTarget | GrpcTarget
 
 
 class Rules(Struct, frozen=True, kw_only=True):
-    """How results count. In a new run, one pass makes a container healthy; after it was unhealthy, `healthy_threshold`
-    passes do.
+    """The timing and thresholds of one check.
 
+    After a start, one pass makes a container healthy. After it was unhealthy, `healthy_threshold` passes are needed.
     With `awaits_first_pass`, a container that has never passed is at worst unready, and so is not restarted.
     """
 
@@ -74,7 +77,7 @@ class ProbePlan(Struct, frozen=True):
 
 
 class Action(Struct, frozen=True):
-    """`post_start` or `pre_stop` of a container."""
+    """A container's `post_start` or `pre_stop` lifecycle action."""
 
     target: CommandTarget | HttpTarget
     timeout_s: float
@@ -103,7 +106,7 @@ def image_check_plan(check: ImageCheck, container: ContainerState) -> ProbePlan:
 
 
 def check_plan(check: HealthCheck, container: ContainerState, port: int | None) -> ProbePlan:
-    """The plan of a check that is not disabled. `port` is the container port of probes that name none."""
+    """Return the probe plan of an enabled check. `port` is the default container port for probes that name none."""
     rules = Rules(
         interval_s=check.interval_s,
         timeout_s=check.timeout_s,
@@ -121,7 +124,10 @@ def check_plan(check: HealthCheck, container: ContainerState, port: int | None) 
 
 
 def action(given: LifecycleAction, container: ContainerState, port: int | None, *, default_s: float) -> Action:
-    """`port` is the container port of requests that name none, and `default_s` the time of actions without one."""
+    """Resolve a lifecycle action for a running container.
+
+    `port` is the default container port for HTTP requests, and `default_s` is the default timeout.
+    """
     timeout_s = default_s if given.timeout is None else duration_s(given.timeout)
     if given.http is not None:
         return Action(_http(given.http, container, port), timeout_s)
@@ -172,5 +178,9 @@ def _http(probe: HttpProbe, container: ContainerState, port: int | None) -> Http
 
 
 def _tcp(port: int | str | None, container: ContainerState) -> TcpTarget:
-    """A name is one that the app does not have. The others were replaced (runtime/tasks/port_names.py)."""
+    """Return the TCP target for a container port.
+
+    A port that is still a name is unknown to the app and yields no port, because known names were already replaced
+    (runtime/tasks/port_names.py).
+    """
     return TcpTarget(container.address, container.port_map.get(port, port) if isinstance(port, int) else None)

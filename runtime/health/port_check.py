@@ -1,4 +1,4 @@
-"""Probes the awaited ports of a container until they listen. From then on, only clients connect to it."""
+"""Probe a container's routed or published ports until they accept connections, and then stop probing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _PORTS_AT_ONCE = 16
 _CONNECT_TIMEOUT_S = 1.0
 _SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.01, 2.0
 _PAUSE_SHARE = 0.03
-"""The pause between probes as a share of the time so far: a replica serves at most 3 % later than it could."""
+"""The delay between probes as a fraction of the elapsed time, so a replica gets traffic at most 3 % late."""
 _FIRST_SIGHTING_S, _SIGHTING_INTERVAL_S = 0.5, 1.0
 _UNREACHABLE_FOR_S = 3.0
 
@@ -24,7 +24,10 @@ _UNREACHABLE_FOR_S = 3.0
 async def check_ports(
     target: PortTarget, container: ContainerState, *, serves: bool, age_s: float, changed: Callable[[Verdict], None]
 ) -> None:
-    """Call `changed` with each new verdict, and return after `LISTENS`. `serves` and `age_s` are as in `PortJudge`."""
+    """Probe the ports and call `changed` with each new verdict, ending with `LISTENS`.
+
+    `serves` and `age_s` are as in `PortJudge`.
+    """
     began_at_s = refused_at_s = trio.current_time()
     judge = PortJudge(target, serves=serves, age_s=age_s, now_s=began_at_s)
     turns = itertools.cycle(sorted(judge.closed))
@@ -41,7 +44,7 @@ async def check_ports(
             if (sighting := await _sight(container)) is not None:
                 judge.record_sighting(sighting, now_s)
             elif target.ports.udp or now_s - refused_at_s >= _UNREACHABLE_FOR_S:
-                # Neither a connection nor /proc can show that the replica is not ready, so it must not be held.
+                # Neither a connection nor /proc can show that the replica is not ready, so it must not be held back.
                 break
             if judge.closed and (verdict := judge.judge(now_s)) != told:
                 told = verdict
@@ -57,7 +60,7 @@ async def _sight(container: ContainerState) -> Sighting | None:
 
 
 async def _connect_all(target: PortTarget, ports: Sequence[int]) -> dict[int, bool]:
-    """Return whether each container port accepts or refuses a connection. Ports without any answer are left out."""
+    """Map each container port to whether it accepted a connection. Ports that do not respond at all are omitted."""
     answers: dict[int, bool] = {}
 
     async def connect(port: int) -> None:
@@ -65,7 +68,7 @@ async def _connect_all(target: PortTarget, ports: Sequence[int]) -> dict[int, bo
         try:
             with trio.socket.socket(family) as probe:
                 await probe.connect((target.address, target.port_map.get(port, port)))
-                # A connection to a free port of this machine can get that port as its own, and meet itself.
+                # A connection to an unused local port can get that same port as its source, and connect to itself.
                 answers[port] = probe.getsockname() != probe.getpeername()
         except ConnectionRefusedError:
             answers[port] = False

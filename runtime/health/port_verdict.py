@@ -1,8 +1,11 @@
-"""Decides whether a container listens where clients expect it, still starts, or has the wrong port. Pure.
+"""Decide whether a container listens on its expected ports, is still starting, or uses the wrong port.
 
-A program that listens nowhere may need minutes to start, so it is awaited. A program has the wrong port if it has
-listened elsewhere for `SETTLED_AFTER_S` and is idle. Programs that open a port for their cluster, for metrics or for
-their first setup before the main one use the CPU meanwhile.
+A program that does not listen on any port may need minutes to start, so it is given time. A program is judged to use
+the wrong port if it has listened on other ports for `SETTLED_AFTER_S` and its CPU is idle. The idle condition spares
+programs that open a port for clustering, metrics or initial setup before their main port, because those use the CPU in
+the meantime.
+
+This module does no I/O.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from runtime.health.checkup import READY_WITHIN_S, Verdict
 
 SETTLED_AFTER_S = 20.0
 _SILENT_AFTER_S = 10.0
-"""Most programs listen sooner, and their start needs no further report."""
+"""A container without any listening port is reported as slow after this long. Most programs listen sooner."""
 _IDLE_WINDOW_S = 5.0
 _IDLE_CORES = 0.05
 _MOST_NAMED = 8
@@ -37,14 +40,14 @@ class Listener(Struct, frozen=True):
 
 
 class Sighting(Struct, frozen=True):
-    """The sockets of a container's processes, and the CPU time that they have used since their start."""
+    """A snapshot of a container's listening sockets and of the total CPU time of its processes."""
 
     listeners: frozenset[Listener]
     cpu_s: float
 
 
 class PortTarget(Struct, frozen=True):
-    """The awaited ports of one container. `port_map` is as in `ContainerState`."""
+    """The ports that one container is expected to open, and its address. `port_map` is as in `ContainerState`."""
 
     ports: AwaitedPorts
     address: str
@@ -52,13 +55,16 @@ class PortTarget(Struct, frozen=True):
 
 
 def await_first_probe(ports: AwaitedPorts) -> Verdict:
-    """Return the verdict on a container whose ports were not probed yet."""
+    """Return the initial verdict for a container whose ports have not been probed yet."""
     message = describe_closed(ports.replica, ports.tcp, is_late=False)
     return Verdict(Health.STARTING, message, (TaskFinding(FindingKind.CLOSED_PORT, tuple(number_ranges(ports.tcp))),))
 
 
 def describe_closed(replica: str, ports: Iterable[int], *, is_late: bool) -> str:
-    """`is_late`: the container has had its time to start. Older nodes parse these messages below feature level 5."""
+    """Return the message that nothing listens on `ports`.
+
+    `is_late` means that the container's time to start is over. Below feature level 5, older nodes parse these messages.
+    """
     ranges = [str(first) if first == last else f"{first}-{last}" for first, last in number_ranges(ports)]
     return f"nothing listens on {_join(ranges)} in {replica}{'' if is_late else ' yet'}"
 
@@ -69,11 +75,11 @@ def _join(words: Sequence[str]) -> str:
 
 
 class PortJudge:
-    """Collects the results of probes until the ports listen.
+    """Evaluates probe results and socket snapshots until a container's expected ports are open.
 
     Args:
-        serves: whether the container gets requests already. It keeps them, and is `degraded` at worst.
-        age_s: how long the container has run at `now_s`, which is by the clock of all later calls.
+        serves: whether the container already receives requests. If so, it keeps them, and is `degraded` at worst.
+        age_s: how long the container has been running at `now_s`, which must be on the same clock as all later calls.
     """
 
     def __init__(self, target: PortTarget, *, serves: bool, age_s: float, now_s: float) -> None:
@@ -83,14 +89,14 @@ class PortJudge:
         self._has_started = serves and age_s >= SETTLED_AFTER_S
         self._container_ports = {port: container_port for container_port, port in target.port_map.items()}
         self.closed = set(target.ports.tcp)
-        """The TCP ports that were not seen to listen."""
+        """The expected TCP ports that have not been seen open yet."""
         self._others: tuple[str, ...] = ()
         self._listening: tuple[int, ...] = ()
         self._others_since_s = now_s
         self._cpu: deque[tuple[float, float]] = deque()
 
     def record_open(self, ports: Iterable[int]) -> None:
-        """Note container ports that listen."""
+        """Record that these container ports accept connections."""
         before = len(self.closed)
         self.closed.difference_update(ports)
         if len(self.closed) < before and not self._target.ports.is_routed:
@@ -143,7 +149,7 @@ class PortJudge:
         return listener.address.is_unspecified or str(listener.address) == self._target.address
 
     def _find_declared(self, listener: Listener) -> set[int]:
-        """Return the container port that the socket serves, if any. The process engine gives it another number."""
+        """Return the container port that a socket serves, if any. The embedded engine maps it to another number."""
         port = self._container_ports.get(listener.port)
         return {port} if port is not None else set() if listener.port in self._target.port_map else {listener.port}
 

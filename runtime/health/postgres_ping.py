@@ -1,4 +1,6 @@
-"""Asks a PostgreSQL whether it accepts connections, as `pg_isready` does. Its port is open during recovery, too.
+"""Ask a PostgreSQL server whether it accepts connections, as `pg_isready` does.
+
+A TCP probe is not enough, because the port is also open during recovery.
 
 Source: PostgreSQL's manual, "Frontend/Backend Protocol", StartupMessage and ErrorResponse.
 """
@@ -17,9 +19,10 @@ _HEADER_BYTES, _MAX_BYTES = 5, 4096
 
 
 async def is_rejecting(address: str, port: int, *, is_postgres: bool = False) -> bool:
-    """Return whether the server is starting or recovering. False if this node cannot reach it, and so cannot tell.
+    """Return whether the server rejects connections because it is starting or recovering.
 
-    Silence counts only with `is_postgres`. Otherwise the port may belong to another program, which never responds.
+    Returns False if this node cannot connect, and so cannot tell. A lack of response counts as rejecting only with
+    `is_postgres`. Otherwise the port may belong to another program, which would never respond.
     """
     is_connected, response = False, b""
     with (

@@ -1,4 +1,4 @@
-"""Runs the checks of this node's containers periodically, and stores their results."""
+"""Run the health checks of this node's containers periodically, and store their results."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ _WORST_FIRST = (
 )
 
 Changed = Callable[[Verdict], None]
-"""Called with each new verdict on a container."""
+"""A callback that receives each new health verdict for a container."""
 
 
 async def contain_probe(task_id: str, probe: Awaitable[ProbeResult | None]) -> ProbeResult | None:
-    """Await a probe. An unexpected error is reported, and counts as a failure: nothing was seen to be healthy."""
+    """Await a probe. An unexpected exception is reported and counts as a failed probe, since health was not shown."""
     try:
         return await probe
     except Exception as error:
@@ -48,11 +48,13 @@ async def contain_probe(task_id: str, probe: Awaitable[ProbeResult | None]) -> P
 
 
 class Prober:
-    """`report` returns the results of a task, also after the end of its run.
+    """Runs the health, port and listener checks of this node's tasks in the background.
 
-    The checks of the app's services are separate from those of the container (`service` is None); "" is the app's own
-    service. `was_fenced` says whether the kernel has dropped a task's packets since a time of trio's clock: a probe
-    that failed then says nothing about the container.
+    `report` returns a task's results, even after its container has exited.
+
+    A container's own checks (`service` is None) are tracked separately from the checks of the app's services; "" is the
+    app's own service. `was_fenced` returns whether the kernel has dropped a task's packets since a time on trio's
+    clock. A probe that failed during that time says nothing about the container, and is ignored.
     """
 
     def __init__(
@@ -81,9 +83,10 @@ class Prober:
         changed: Changed,
         service: str | None = None,
     ) -> None:
-        """Check a container in `nursery` until `stop`. The history continues over its runs.
+        """Run a container's checks in `nursery` until `stop` is called. The history is kept across restarts.
 
-        `since` is the verdict so far: `first_verdict` after a start, or the last one if the daemon has restarted.
+        `since` is the initial verdict: `first_verdict` after a container start, or the last known verdict after a
+        daemon restart.
         """
         self._stop(task_id, service)
         checkups = self._checkups.setdefault(task_id, {})
@@ -133,7 +136,7 @@ class Prober:
         wait: PortWait | None,
         changed: Callable[[Listening], None],
     ) -> None:
-        """Watch in `nursery` where a container listens, until its ports have settled, or until `stop`."""
+        """Poll a container's listening sockets in `nursery` until its ports have settled, or until `stop`."""
         self._stop_listener_check(task_id)
         scope = self._listener_scopes[task_id] = trio.CancelScope()
         noted = None if wait is None else wait.describe()
@@ -161,7 +164,7 @@ class Prober:
             scope.cancel()
 
     def note(self, task_id: str, health: Health, message: str) -> None:
-        """Record a health that no probe found: the task runs without a check, or its run has failed."""
+        """Record a health state that did not come from a probe: the task has no check, or its run has failed."""
         record = HealthRecord(self._now_s(), health, message)
         checkup = self._checkups.get(task_id, {}).get(None)
         if checkup is None:
@@ -195,7 +198,7 @@ class Prober:
         self._notes.pop(task_id, None)
 
     def report(self, task_id: str) -> HealthReport | None:
-        """The results of a task; None if there are none."""
+        """Return a task's combined check results, or None if there are none."""
         reports = [checkup.report() for checkup in self._checkups.get(task_id, {}).values()]
         if not reports:
             note = self._notes.get(task_id)
@@ -228,7 +231,7 @@ class Prober:
                     nursery.start_soon(partial(self._probe, task_id, checkup, name, changed))
 
     async def _post_start(self, task_id: str, checkup: Checkup, checks: Checks, changed: Changed) -> bool:
-        """Whether `post_start` has succeeded. Without an answer of the engine, it runs again."""
+        """Run the `post_start` action and return whether it succeeded. It is retried if the engine does not respond."""
         assert checks.post_start is not None
         while True:
             result = await contain_probe(task_id, self.probes.run(checks.post_start, awaits_server=True))

@@ -1,4 +1,4 @@
-"""Runs one probe or action of a container on this node: a command, an HTTP or gRPC request, or a TCP connection."""
+"""Run a single health probe or lifecycle action: a command, an HTTP or gRPC request, or a TCP connection."""
 
 from __future__ import annotations
 
@@ -24,7 +24,11 @@ _CONNECT_PAUSE_S = 0.2
 
 
 class ProbeResult(Struct, frozen=True):
-    """`message` is the reason of a failure; "" for a pass. `unsent`: no connection was possible for the request."""
+    """The result of one probe.
+
+    `message` is the reason for a failure, or "" for a pass. `unsent` means that the request was never sent, because no
+    connection could be made.
+    """
 
     message: str = ""
     unsent: bool = False
@@ -35,7 +39,7 @@ class ProbeResult(Struct, frozen=True):
 
 
 class Probes:
-    """Runs single probes. Connections are closed after each."""
+    """Runs individual probes against this node's containers, with a new connection for each."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -46,7 +50,7 @@ class Probes:
         return _client(http2=True)
 
     async def probe(self, target: Target, *, timeout_s: float) -> ProbeResult | None:
-        """The result; None if there is none, because the container does not run or the engine does not answer."""
+        """Run one probe. Returns None if the container is not running or the engine does not respond."""
         match target:
             case CommandTarget():
                 return await self._command(target, timeout_s, _end)
@@ -66,9 +70,10 @@ class Probes:
                 return ProbeResult(f"no response within {timeout_s:g} s")
 
     async def run(self, action: Action, *, awaits_server: bool = False) -> ProbeResult | None:
-        """Run an action once. The result is as for `probe`, and a failed command's last line is in its message.
+        """Run a lifecycle action once. The result is as for `probe`, with a failed command's last line as its message.
 
-        `awaits_server`: repeat a request until there is a connection, because the container has only just started.
+        With `awaits_server`, an HTTP request is retried until it can connect, because the container has only just
+        started.
         """
         target = action.target
         if isinstance(target, CommandTarget):
@@ -143,7 +148,7 @@ def _client(*, http2: bool = False) -> httpx2.AsyncClient:
     return httpx2.AsyncClient(
         timeout=None,
         trust_env=False,
-        # Probes check only that the container answers, so any certificate will do.
+        # Probes check only that the container responds, so any certificate will do.
         verify=False,
         limits=httpx2.Limits(max_connections=None, max_keepalive_connections=0),
         http1=not http2,
@@ -175,7 +180,7 @@ async def _tcp(target: TcpTarget) -> ProbeResult:
 
 
 def _reason(error: BaseException) -> str:
-    """The kernel's error message. trio wraps it into a group, for several addresses, but here is only one."""
+    """Return the OS error message, unwrapping the exception group that trio uses for multiple addresses."""
     cause = error.__cause__ or error
     while isinstance(cause, BaseExceptionGroup):
         cause = cause.exceptions[0]
@@ -184,7 +189,7 @@ def _reason(error: BaseException) -> str:
 
 
 async def _read_secrets(file: str) -> dict[str, str] | ProbeResult:
-    """Return the values for the references of a probe, or its failure."""
+    """Read the secret values that a probe references, or return a failed `ProbeResult` if that is impossible."""
     try:
         return await trio.to_thread.run_sync(read_env_file, file) if file else {}
     except OSError as error:
@@ -192,7 +197,7 @@ async def _read_secrets(file: str) -> dict[str, str] | ProbeResult:
 
 
 def _hide(output: bytes, secrets: Mapping[str, str]) -> bytes:
-    """Return `output` without the values, because the result of a probe goes into the cluster's state."""
+    """Mask the secret values in `output`, because a probe's result is stored in the cluster state."""
     for value in sorted(filter(None, secrets.values()), key=len, reverse=True):
         output = output.replace(value.encode(), b"***")
     return output

@@ -1,4 +1,4 @@
-"""Reads from /proc where a container's processes listen, and how much CPU time they have used."""
+"""Read a container's listening sockets and CPU time from /proc."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SAME_START_S = 60.0
 
 
 def inspect_sockets(container: ContainerState) -> Sighting | None:
-    """Return what the container's processes do; None if this daemon cannot see them. Blocks."""
+    """Return the container's listening sockets and CPU time, or None if its processes are not visible. Blocks."""
     if container.pid is None or container.address is None:
         return None
     try:
@@ -52,7 +52,7 @@ def list_reachable(container: ContainerState) -> frozenset[Listener] | None:
         main = psutil.Process(container.pid)
         if not _is_main_process(main, container):
             return None
-        # In a network of the replica's own, the sockets of its sidecars count too.
+        # If the replica has its own network namespace, the sockets of its sidecars count too.
         is_shared = container.address is not None and _is_own_address(container.address)
         inodes = frozenset(_list_inodes([main, *main.children(recursive=True)])) if is_shared else None
         return frozenset(
@@ -69,12 +69,15 @@ def list_reachable(container: ContainerState) -> frozenset[Listener] | None:
 
 
 def _is_main_process(process: psutil.Process, container: ContainerState) -> bool:
-    """The pid is another process's if the engine is on another machine, or in another pid namespace."""
+    """Return whether `process` really is the container's main process, by comparing their start times.
+
+    The pid belongs to an unrelated process if the engine is on another machine or in another pid namespace.
+    """
     return abs(process.create_time() - (container.started_at_s or 0.0)) <= _SAME_START_S
 
 
 def _is_own_address(address: str) -> bool:
-    """Return whether the container has the network of this daemon."""
+    """Return whether `address` is local, which means that the container shares this daemon's network."""
     with socket.socket() as probe:
         try:
             probe.bind((address, 0))
@@ -91,7 +94,7 @@ def _read_tables(pid: int, protocol: str) -> Iterator[str]:
 
 
 def _list_inodes(processes: Sequence[psutil.Process]) -> Iterator[int]:
-    """Yield the inodes of the processes' sockets. Processes and descriptors that go meanwhile are left out."""
+    """Yield the inodes of the processes' sockets, skipping processes and descriptors that vanish meanwhile."""
     for process in processes:
         with suppress(FileNotFoundError, ProcessLookupError):
             for descriptor in list(Path(f"/proc/{process.pid}/fd").iterdir()):

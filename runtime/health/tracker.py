@@ -1,8 +1,9 @@
-"""Derives a container's health from the results of one check, like Docker's HEALTHCHECK and load balancers. Pure.
+"""Derive a container's health from the results of one check, as Docker and load balancers do. Does no I/O.
 
-Sources: Dockerfile reference, HEALTHCHECK: one pass makes a container healthy, and `unhealthy_threshold` failures in a
-row make it unhealthy. Failures within `start_period_s` of the start do not count, unless a probe has passed before.
-AWS, "Health checks for target groups": a new target needs one pass, and an unhealthy one `healthy_threshold` passes.
+As in the Dockerfile reference (HEALTHCHECK), one pass makes a container healthy, and `unhealthy_threshold` consecutive
+failures make it unhealthy. Failures within `start_period_s` of the start do not count, unless a probe has already
+passed. As in AWS's "Health checks for target groups", a new container needs one pass, and an unhealthy container needs
+`healthy_threshold` passes.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class HealthTracker:
     def __init__(self, rules: Rules, *, started_at_s: float, health: Health = Health.STARTING) -> None:
         self._rules = rules
         self._started_at_s = started_at_s
-        # Such a container only becomes unhealthy after a pass.
+        # With `awaits_first_pass`, a container can only be unhealthy if it has passed before.
         self._passed = health.serves or (rules.awaits_first_pass and health is Health.UNHEALTHY)
         self._passes = 0
         self.health = health
@@ -31,7 +32,7 @@ class HealthTracker:
         self._probed = False
 
     def record(self, *, passed: bool, now_s: float) -> Health:
-        """Apply a probe's result, and return the new health. `now_s` is by the clock of `started_at_s`."""
+        """Apply a probe's result and return the new health. `now_s` must be on the same clock as `started_at_s`."""
         self._probed = True
         if passed:
             self.consecutive_failures, self._passed = 0, True
@@ -49,7 +50,7 @@ class HealthTracker:
         return self.health
 
     def pause_s(self, now_s: float) -> float:
-        """The pause before the next probe."""
+        """Return the delay before the next probe."""
         interval_s = self._rules.interval_s
         if not self._probed:
             return min(interval_s, FIRST_PROBE_S)

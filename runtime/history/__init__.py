@@ -1,9 +1,9 @@
 """Recent CPU, memory and network usage of this node and its containers.
 
-sampler      samples them, and keeps the history in a file
-counters     what a container has used, from the files of the kernel; `process_trees`: from those of its processes
-host         the same for the machine
-store        pure: the samples in memory, and their means over intervals
-series       pure: the samples of one container
-usage        pure: queries for the history, and their results
+sampler      samples the usage, and saves the history in a file
+counters     reads a container's usage counters from its cgroup; `process_trees` sums them over its processes
+host         reads the usage counters of the whole machine
+store        keeps the samples in memory, and averages them over intervals (no I/O)
+series       the samples of one container (no I/O)
+usage        queries of the history, and their results (no I/O)
 """

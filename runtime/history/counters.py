@@ -1,4 +1,4 @@
-"""What containers have used since their start, read from the kernel's files. The engine is not asked.
+"""Read containers' cumulative CPU, memory and network usage from cgroups and /proc, bypassing the engine.
 
 Sources: Linux admin guide, cgroup-v2 and cgroup-v1/memory; proc_pid_net(5).
 """
@@ -16,11 +16,11 @@ from runtime.engine.base import ContainerState, ContainerUsage
 from runtime.history import process_trees
 
 _FILE_BYTES = 64 * 1024
-"""More than any of these files has."""
+"""A read size that is larger than any of these files."""
 
 
 class _Group(Struct, frozen=True):
-    """The files of a control group. `cpu_unit`: how many units of `cpu_field` are a second.
+    """The paths and formats of a cgroup's usage files. `cpu_unit` is the number of `cpu_field` units per second.
 
     `memory` is "" without the kernel's memory controller, as on Raspberry Pi OS.
     """
@@ -33,7 +33,7 @@ class _Group(Struct, frozen=True):
     cache_field: bytes
 
     def read(self) -> tuple[float, int]:
-        """CPU seconds and bytes of memory without cached files. Raises OSError, ValueError."""
+        """Return the CPU seconds and the memory bytes, excluding the page cache. Raises OSError or ValueError."""
         cpu_s = _number(_read(self.cpu), self.cpu_field) / self.cpu_unit
         if not self.memory:
             return cpu_s, 0
@@ -41,7 +41,10 @@ class _Group(Struct, frozen=True):
 
 
 class _Known(Struct, frozen=True):
-    """Where a container's figures are. `network`: its directory in /proc; "" for the network of this machine."""
+    """The cached locations of a container's usage files.
+
+    `network` is its network directory in /proc, or "" if it uses the host's network.
+    """
 
     pid: int
     group: _Group | None
@@ -49,7 +52,7 @@ class _Known(Struct, frozen=True):
 
 
 class UsageReader:
-    """Remembers where the files of each container are."""
+    """Reads the usage of containers, caching the location of each container's files."""
 
     def __init__(self, *, proc: Path = Path("/proc"), groups: Path = Path("/sys/fs/cgroup")) -> None:
         self._proc = proc
@@ -57,7 +60,7 @@ class UsageReader:
         self._known: dict[str, _Known] = {}
 
     def read(self, containers: Iterable[ContainerState]) -> dict[str, ContainerUsage]:
-        """The usage of running containers by engine id. Those that have ended are left out. Call it in a thread."""
+        """Return the usage of running containers by engine id, omitting any that have exited. Call it in a thread."""
         found: dict[str, ContainerUsage] = {}
         known: dict[str, _Known] = {}
         by_processes: dict[str, int] = {}
@@ -96,7 +99,7 @@ class UsageReader:
 
 
 def _group(process: Path, engine_id: str, groups: Path) -> _Group | None:
-    """The container's control group; None if it has none of its own. Raises OSError, ValueError."""
+    """Locate the container's cgroup, or return None if it has none of its own. Raises OSError or ValueError."""
     paths = {name: path for name, path in _memberships(process) if engine_id in path}
     if "" in paths and (folder := _folder(groups, paths[""], engine_id)).exists():
         memory, detail = str(folder / "memory.current"), str(folder / "memory.stat")
@@ -111,7 +114,7 @@ def _group(process: Path, engine_id: str, groups: Path) -> _Group | None:
 
 
 def _memberships(process: Path) -> Iterator[tuple[str, str]]:
-    """Pairs of a controller and its path; "" is version 2, which has them all."""
+    """Yield `(controller, cgroup path)` for a process. The controller is "" for cgroup v2, which unifies them."""
     for line in (process / "cgroup").read_text().splitlines():
         _, names, path = line.split(":", 2)
         for name in names.split(","):
@@ -119,14 +122,14 @@ def _memberships(process: Path) -> Iterator[tuple[str, str]]:
 
 
 def _folder(root: Path, path: str, engine_id: str) -> Path:
-    """The container's group. Its main process may be in a group below, as with systemd in a container."""
+    """Return the container's cgroup directory. Its main process may be in a child cgroup, as with systemd inside."""
     after = path.index(engine_id) + len(engine_id)
     end = path.find("/", after)
     return root / path[: end if end >= 0 else None].lstrip("/")
 
 
 def _read(path: str) -> bytes:
-    """The content of a file of the kernel, in a third of the time that `Path.read_bytes` takes."""
+    """Read a kernel file, in a third of the time that `Path.read_bytes` takes."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(file, _FILE_BYTES)
@@ -135,7 +138,7 @@ def _read(path: str) -> bytes:
 
 
 def _number(content: bytes, field: bytes) -> int:
-    """The number after `field`. Raises ValueError."""
+    """Parse the number that follows `field`. Raises ValueError."""
     start = content.index(field) + len(field)
     end = content.find(b"\n", start)
     return int(content[start : end if end >= 0 else None])
@@ -160,9 +163,9 @@ def _with_network(used: ContainerUsage, folder: str) -> ContainerUsage:
 
 
 def traffic(folder: str, interfaces: Iterable[bytes] | None = None) -> tuple[int, int]:
-    """Bytes received and sent by `interfaces`, by default all but loopback. Raises OSError, ValueError.
+    """Return the bytes received and sent by `interfaces`, by default all except loopback.
 
-    `folder`: such as ``/proc/self/net``.
+    `folder` is a directory such as ``/proc/self/net``. Raises OSError or ValueError.
     """
     received, sent = 0, 0
     for line in _read(f"{folder}/dev").splitlines()[2:]:
@@ -176,7 +179,7 @@ def traffic(folder: str, interfaces: Iterable[bytes] | None = None) -> tuple[int
 
 
 def _accepted(snmp: bytes) -> int:
-    """TCP connections accepted: ``PassiveOpens``. Raises ValueError, IndexError."""
+    """Return the number of accepted TCP connections (``PassiveOpens``). Raises ValueError or IndexError."""
     start = snmp.index(b"\nTcp: ") + 1
     names, values = snmp[start:].split(b"\n", 2)[:2]
     return int(values.split()[names.split().index(b"PassiveOpens")])

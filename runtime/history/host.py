@@ -1,4 +1,4 @@
-"""What the machine itself has used since its start. Source: proc_stat(5), proc_meminfo(5)."""
+"""Read the machine's cumulative CPU, memory and network usage. Source: proc_stat(5), proc_meminfo(5)."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _DEFAULT_ROUTE = b"00000000"
 
 
 def read_host(proc: Path = Path("/proc")) -> ContainerUsage:
-    """The counters of the machine. Its traffic is that of the interfaces with a default route. Raises OSError."""
+    """Return the machine's usage counters. Traffic counts only interfaces with a default route. Raises OSError."""
     times = psutil.cpu_times()
-    # Without the last two fields, the time of guests, which is part of the user's.
+    # Skip the last two fields, guest time, which is already included in user time.
     busy_s = sum(times[:8]) - times.idle - times.iowait - times.steal
     memory = psutil.virtual_memory()
     received, sent = None, None
@@ -27,7 +27,7 @@ def read_host(proc: Path = Path("/proc")) -> ContainerUsage:
 
 
 def _outward(proc: Path) -> set[bytes]:
-    """The interfaces with a default route."""
+    """Return the names of the interfaces that have a default route."""
     try:
         rows = [line.split() for line in (proc / "net/route").read_bytes().splitlines()[1:]]
     except OSError:

@@ -1,4 +1,4 @@
-"""The usage of containers without control groups: the sum over their processes, all read in one pass over /proc.
+"""Measure the CPU and memory of containers without cgroups by summing their processes, in one /proc scan.
 
 Source: proc_pid_stat(5).
 """
@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 _PARENT, _USER, _SYSTEM, _CHILDREN_USER, _CHILDREN_SYSTEM, _RESIDENT = 1, 11, 12, 13, 14, 21
-"""Indexes of the fields after the process's name."""
+"""Indexes into the fields of /proc/PID/stat that follow the process's name."""
 
 
 def usage(roots: Mapping[str, int], proc: Path = Path("/proc")) -> dict[str, tuple[float, int]]:
-    """CPU seconds and memory in bytes of the processes from each root down. `roots`: name → pid.
+    """Return the CPU seconds and memory bytes of each process tree. `roots` maps a name to the tree's root pid.
 
-    Memory that several processes share counts several times. Roots that have ended are left out.
+    Memory that several processes share is counted once for each. Roots that have exited are omitted.
     """
     ticks, page_bytes = os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
     children: defaultdict[int, list[int]] = defaultdict(list)

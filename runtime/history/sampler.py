@@ -1,4 +1,4 @@
-"""Samples the usage of this node and its containers, and keeps the history in a file."""
+"""Periodically sample the resource usage of this node and its containers, and save the history in a file."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ _Key = TypeVar("_Key", str, tuple[str, str])
 SAVE_SLOTS = 20
 """The file is saved every 5 minutes, and when the daemon stops."""
 ASKED_AT_ONCE = 30
-"""How many containers a remote engine is asked about in each slot. Of more, the older figures count on."""
+"""How many containers a remote engine is queried for in each sampling interval. The rest keep their previous values."""
 ASK_TIMEOUT_S = 10.0
 
 
 class ReplicaUsage(Struct, frozen=True, kw_only=True):
-    """What the containers of a replica have used since their start."""
+    """The cumulative resource usage of a replica's containers since they started."""
 
     owner: Owner
     used: ContainerUsage
@@ -57,15 +57,15 @@ READ_USAGE = Service("usage.read", UsageQuery, list[UsageSeries], envelope="")
 
 
 class UsageSampler:
-    """Samples the usage of this node and its containers.
+    """Samples the resource usage of this node and its containers, and serves queries of the history.
 
     Args:
         containers: returns the running containers of this node by id.
         local: whether the containers' processes are on this machine.
-        requests: returns how many requests each app and each replica has got.
+        requests: returns the total number of HTTP requests that each app and each replica has received.
 
     Attributes:
-        newest: the usage of each replica by its id, as last read.
+        newest: the latest usage reading of each replica, by replica id.
     """
 
     def __init__(
@@ -102,7 +102,7 @@ class UsageSampler:
             return await trio.to_thread.run_sync(self._store.read, query)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Take a sample every `SLOT_S` and save the history periodically, until cancelled."""
         await trio.to_thread.run_sync(self._load)
         try:
             await self.sample()
@@ -115,7 +115,7 @@ class UsageSampler:
             self._save()
 
     async def sample(self) -> None:
-        """Take a sample now. The first one only begins the measurement."""
+        """Take a sample now. The first call only sets the baseline."""
         containers = self._containers()
         now_s = self._now_s()
         try:
@@ -151,7 +151,7 @@ class UsageSampler:
         self._readings, self._samples, self.newest = readings, samples, newest
         earlier, self._requests = self._requests, requests
         if before is not None:
-            # The figures are those of the slot that has just ended.
+            # The metrics belong to the sampling interval that has just ended.
             node = _sample(before, self._host, began_s=0.0)
             async with self._lock:
                 self._store.add(
@@ -160,7 +160,7 @@ class UsageSampler:
                 self._store.forget_deleted(lambda owner: owner.app in state.apps or owner.app in state.jobs)
 
     async def _usage_of(self, containers: Iterable[ContainerState]) -> dict[str, ContainerUsage]:
-        """What the containers have used, by engine id. Raises OSError."""
+        """Return the containers' cumulative usage, by engine id. Raises OSError."""
         if self._local:
             return await trio.to_thread.run_sync(self._reader.read, list(containers))
         oldest = sorted(containers, key=lambda each: self._read_at_s(each.engine_id))[:ASKED_AT_ONCE]
@@ -170,7 +170,7 @@ class UsageSampler:
                 try:
                     used[container.engine_id] = await self._engine.usage(container.engine_id)
                 except EngineError:
-                    continue  # it has ended since, or the engine does not answer
+                    continue  # it has exited, or the engine does not respond
         return used
 
     def _read_at_s(self, engine_id: str) -> float:
@@ -178,7 +178,7 @@ class UsageSampler:
         return 0.0 if reading is None else reading.at_s
 
     def _load(self) -> None:
-        """Without a file, or with a damaged one, the history begins now."""
+        """Load the saved history. If the file is missing or damaged, start with an empty history."""
         try:
             self._store.restore(zlib.decompress(self._path.read_bytes()))
         except FileNotFoundError:
@@ -196,7 +196,7 @@ class UsageSampler:
 
 
 def _sample(before: _Reading | None, now: _Reading, *, began_s: float) -> Sample:
-    """`began_s`: when the counters were 0."""
+    """Compute a sample of rates from two counter readings. `began_s` is the time at which the counters were 0."""
     if before is None or before.used.cpu_s > now.used.cpu_s:
         before = None if before is None and began_s < now.at_s - 2 * SLOT_S else _Reading(began_s, _ZERO)
     memory = float(now.used.memory_bytes)
@@ -223,7 +223,7 @@ def _owner(state: State, task: Task) -> Owner:
 
 
 def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> RequestSamples:
-    """Those of the apps and replicas that got requests since `before`."""
+    """Compute the request rates of the apps and replicas that received requests since `before`."""
     if passed_s <= 0:
         return RequestSamples()
 
@@ -252,7 +252,7 @@ _ZERO = ContainerUsage(cpu_s=0.0, memory_bytes=0)
 
 
 def _together(first: Sample, second: Sample) -> Sample:
-    """The sample of two containers of a replica, which share their network."""
+    """Combine the samples of two containers of one replica. They share a network, so traffic is counted once."""
     return (first[0] + second[0], first[1] + second[1], *first[2:])
 
 

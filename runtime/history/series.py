@@ -1,4 +1,4 @@
-"""The samples of one container, or of the requests of one app, in a compact form. Pure."""
+"""A compact time series of one container's resource usage, or of one app's requests. Does no I/O."""
 
 from __future__ import annotations
 
@@ -7,22 +7,24 @@ from array import array
 from collections.abc import Sequence
 
 FIGURES = 5
-"""CPU, memory, bytes received and sent, and connections: see `runtime.history.usage.Usage`."""
+"""The number of metrics per container: CPU, memory, bytes received and sent, and connections. See
+`runtime.history.usage.Usage`.
+"""
 CPU, MEMORY = 0, 1
 REQUEST_FIGURES = 3
-"""Requests, errors and time to response, as in the same Struct."""
+"""The number of request metrics: requests, errors and response time. See `runtime.history.usage.Usage`."""
 NONE = math.nan
 Sample = Sequence[float]
-"""One value for each figure. NONE: unknown."""
+"""One value for each metric, or `NONE` where unknown."""
 
 
 class Series:
-    """Samples at successive slots of time, from `start` on."""
+    """Samples for consecutive time slots (sampling intervals), beginning at slot `start`."""
 
     __slots__ = ("figures", "start")
 
     def __init__(self, start: int, figures: Sequence[array[float]] | None = None, *, count: int = FIGURES) -> None:
-        """An empty series has `count` figures."""
+        """Create a series from the arrays in `figures`, or an empty series with `count` metrics."""
         self.start = start
         self.figures = figures or tuple(array("f") for _ in range(count))
 
@@ -32,7 +34,7 @@ class Series:
         return self.start + len(self.figures[0])
 
     def put(self, slot: int, sample: Sample) -> None:
-        """Add the sample of a slot that is not before `end`; others are ignored."""
+        """Append the sample for `slot`, filling any gap with `NONE`. A slot before `end` is ignored."""
         gap = slot - self.end
         if gap < 0:
             return

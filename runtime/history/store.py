@@ -1,4 +1,4 @@
-"""The samples of a node and its containers, in bounded memory. Pure."""
+"""An in-memory, size-bounded store for the usage history of a node and its containers. Does no I/O."""
 
 from __future__ import annotations
 
@@ -15,28 +15,33 @@ from runtime.history.series import CPU, FIGURES, MEMORY, REQUEST_FIGURES, Sample
 from runtime.history.usage import Usage, UsageQuery, UsageSeries
 
 SLOT_S = 15
-"""The time between two samples. All nodes sample at its multiples."""
+"""The length of a time slot, which is the interval between two samples. All nodes sample at its multiples."""
 KEPT_SLOTS = 6 * 3600 // SLOT_S
 MAX_SAMPLES = 600_000
-"""All samples together take 12 MB at most. With more than 400 containers, the history gets shorter."""
+"""The limit on stored samples, which take at most 12 MB. With more than 400 containers, the history gets shorter."""
 MAX_REQUEST_SAMPLES = 300_000
-"""Those of the requests to single replicas, which may run on all nodes: 4 MB. With more, only their history is
-shorter."""
+"""The limit on request samples of individual replicas, which may run on any node: 4 MB.
+
+Exceeding it shortens only their history.
+"""
 MAX_OF_DELETED = 200
 """The number of containers of deleted apps and jobs whose samples are kept."""
 _SERIES_COST = 20
-"""The memory that a series takes beside its samples, as a number of samples."""
+"""The memory overhead of a series, expressed as a number of samples."""
 
 
 class Owner(Struct, frozen=True, array_like=True):
-    """The app or job of a container: its key and its namespace."""
+    """The key and namespace of the app or job that a container belongs to."""
 
     app: str
     namespace: str
 
 
 class RequestSamples(Struct, frozen=True):
-    """Of apps, and of replicas on any node, that got some. A replica has its owner beside its sample."""
+    """The request rates in one time slot, for the apps and the replicas (on any node) that received requests.
+
+    `replicas` maps a replica's id to its owner and its sample.
+    """
 
     apps: Mapping[Owner, Sample] = {}
     replicas: Mapping[str, tuple[Owner, Sample]] = {}
@@ -81,9 +86,9 @@ class UsageStore:
         containers: Mapping[str, tuple[Owner, Sample]],
         requests: RequestSamples = _NO_REQUESTS,
     ) -> None:
-        """Add the samples of a slot, which is later than all before."""
+        """Add the samples of a time slot, which must be later than all previous slots."""
         if self.node.end - slot > KEPT_SLOTS:
-            # All that is kept has the times of a clock that was ahead, and would block new samples until then.
+            # The stored history came from a clock that was ahead, and would block new samples until that time.
             self._drop_old(self.node.end + KEPT_SLOTS)
             self.node = Series(slot)
         if not len(self.node.figures[0]):
@@ -103,9 +108,9 @@ class UsageStore:
         self._drop_old(slot)
 
     def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
-        """Drop the containers of deleted apps and jobs, except for the `MAX_OF_DELETED` that were sampled last.
+        """Drop the history of deleted apps and jobs, except for the `MAX_OF_DELETED` most recently sampled containers.
 
-        Otherwise, where each deploy or job has a new name, they would displace the history of the running ones.
+        Otherwise, where each deploy or job has a new name, they would displace the history of running containers.
         """
         deleted = [name for name, owner in self._owners.items() if not exists(owner)]
         for name in _oldest(self._containers, deleted):
@@ -124,7 +129,7 @@ class UsageStore:
         _drop_before(self._requests, first)
 
     def read(self, query: UsageQuery) -> list[UsageSeries]:
-        """Means over intervals. The sum of the apps' containers counts a container only while it ran."""
+        """Return the mean usage per interval for a query. An app's sum includes each container only while it ran."""
         steps = Steps(query, self.node)
         if query.by == "node":
             return [UsageSeries(name=self._node_id, usage=steps.means([self.node], self._requests.values()))]
@@ -135,7 +140,7 @@ class UsageStore:
             if steps.has(series):
                 name = container_id if query.by == "container" else owner.app
                 groups.setdefault((name, owner), []).append(series)
-        # Also of apps and containers on other nodes.
+        # This includes requests to apps and containers on other nodes.
         all_requests = self._replica_requests
         if query.by == "app":
             all_requests = {(owner.app, owner): series for owner, series in self._requests.items()}
@@ -193,12 +198,12 @@ def _put(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -
 
 
 def _oldest(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
-    """The keys beyond the `MAX_OF_DELETED` whose series end last."""
+    """Return the keys to evict: all but the `MAX_OF_DELETED` whose series end latest."""
     return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_OF_DELETED]
 
 
 def _first_kept(slot: int, known: Collection[Series], most_samples: int) -> int:
-    """The first slot to keep, so that the series have about `most_samples` up to `slot`."""
+    """Return the first slot to keep, so that the series hold about `most_samples` samples up to `slot`."""
     samples = sum(series.end - series.start + _SERIES_COST for series in known)
     if samples <= most_samples:
         return slot + 1 - KEPT_SLOTS
@@ -232,7 +237,10 @@ def _restored(row: _Stored, count: int = FIGURES) -> Series:
 
 
 class Steps:
-    """The intervals of a query. A mean is over the slots in which the node was sampled."""
+    """Splits a query's time range into intervals, and averages series over each interval.
+
+    A mean covers only the slots in which the node was sampled.
+    """
 
     def __init__(self, query: UsageQuery, node: Series) -> None:
         self._slots = max(1, query.step_s // SLOT_S)
@@ -243,11 +251,11 @@ class Steps:
         self._with_memory = self._sampled(node, MEMORY)
 
     def has(self, series: Series) -> bool:
-        """Whether the series has samples in the intervals."""
+        """Return whether the series has samples in the queried intervals."""
         return series.end > self._first and series.start < self._first + self._count * self._slots
 
     def means(self, group: Iterable[Series], requests: Iterable[Series] = ()) -> Usage:
-        """The means of the sum of several series of containers, and of several ones of requests."""
+        """Sum the container series in `group` and the series in `requests`, and return the means per interval."""
         usage = self._lists(list(group), FIGURES)
         led = self._lists(list(requests), REQUEST_FIGURES)
         return Usage(
@@ -278,12 +286,12 @@ class Steps:
         return lists
 
     def _range(self, series: Series, step: int) -> slice:
-        """The slots of an interval in the figures of a series."""
+        """Return the slice of a series' arrays that belongs to interval number `step`."""
         begin = self._first + step * self._slots - series.start
         return slice(max(0, begin), max(0, begin + self._slots))
 
     def _sampled(self, node: Series, number: int) -> list[int]:
-        """How many samples of a figure the node has in each interval."""
+        """Count the node's samples of one metric in each interval."""
         figure = node.figures[number]
         return [sum(not math.isnan(value) for value in figure[self._range(node, step)]) for step in range(self._count)]
 
@@ -303,11 +311,11 @@ class Steps:
 
 
 def steps_in(query: UsageQuery) -> int:
-    """The number of intervals from that of `since_s` to that of `until_s`."""
+    """Return the number of intervals that the query covers, including those of `since_s` and `until_s`."""
     step_s = max(SLOT_S, query.step_s // SLOT_S * SLOT_S)
     return int(query.until_s // step_s) - int(query.since_s // step_s) + 1
 
 
 def _rounded(value: float) -> float:
-    """Without the digits that the stored value does not have."""
+    """Round to 6 significant digits, the precision of the stored 32-bit floats."""
     return float(f"{value:.6g}")

@@ -1,4 +1,7 @@
-"""What nodes, apps and containers have used in the last hours. Each node keeps the figures of its own containers."""
+"""Queries and results for the recent resource usage of nodes, apps and containers.
+
+Each node keeps the last few hours of metrics for its own containers.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,11 @@ Grouping = Literal["node", "app", "container"]
 
 
 class UsageQuery(Struct, frozen=True, kw_only=True):
-    """Which figures a node returns.
+    """A query for a node's usage history.
 
     Attributes:
-        since_s, until_s: Unix seconds.
-        step_s: the length of the intervals over which figures are averaged. They begin at its multiples.
+        since_s, until_s: the time range in Unix seconds.
+        step_s: the length of the intervals over which metrics are averaged. Intervals begin at multiples of it.
         app: the bare name of an app or job in `namespace`; "" for all.
     """
 
@@ -27,17 +30,17 @@ class UsageQuery(Struct, frozen=True, kw_only=True):
 
 
 class Usage(Struct, frozen=True, kw_only=True):
-    """Mean values of successive intervals. None: there is no figure.
+    """Usage metrics, each as a list of means over consecutive intervals. None means that there is no data.
 
     Attributes:
         cpu: cores in use.
         memory: bytes in use.
         received, sent: bytes per second.
         connections: TCP connections accepted per second.
-        requests: HTTP requests per second to the domains of apps that the node has answered: of all apps, of one, or
-            those that it has led to one container, which may be on another node.
-        errors: those among them with status 5xx.
-        response: seconds until their answers, of all requests of a second together.
+        requests: HTTP requests per second that the node handled for the domains of apps. Depending on the query, this
+            covers all apps, one app, or the requests routed to one container, which may be on another node.
+        errors: the requests per second that ended with status 5xx.
+        response: the total response time, in seconds, of all requests in one second.
     """
 
     cpu: list[float | None]

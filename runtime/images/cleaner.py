@@ -1,4 +1,4 @@
-"""Removes images that nothing uses: after some time, or earlier if the disk gets full."""
+"""Garbage-collect unused container images: after a maximum age, or earlier if the disk is getting full."""
 
 from __future__ import annotations
 
@@ -28,28 +28,30 @@ log = structlog.get_logger()
 
 INTERVAL_S = 60.0
 SPARED_S = 300.0
-"""Images that were pulled or used so recently stay even if the disk is full: their container may be on its way."""
+"""Images pulled or used this recently are kept even on a full disk, because a container may be about to start."""
 HYSTERESIS = 0.05
-"""When the disk gets full, this share more than `images.min_free` is freed, so that the next pull does not fill it."""
+"""The fraction of the disk that is freed beyond `images.min_free`, so that the next pull does not fill it again."""
 RECHECK_S = 3600.0
-"""How long an image counts as needed once it was found to be."""
+"""How long the result is cached once an image has been found to be needed."""
 
 
 class ImageCounts(Struct):
-    """Since the start of the daemon."""
+    """The number and size of the images removed since the daemon started."""
 
     removed: int = 0
     freed_bytes: int = 0
 
 
 class ImageCleaner:
-    """Keeps the images of this node's tasks, of jobs, of retained deploys, and of revisions that no registry has.
+    """The garbage collector for this node's images.
+
+    It keeps the images of this node's tasks, of jobs, of retained deploys, and of app revisions that no registry has.
 
     Args:
-        folder: where the records of images are stored.
+        folder: where the image records are stored.
         local: whether the engine runs on this machine, so that its disk can be measured.
         now_s: the wall clock.
-        free_cache: shrinks the cache of builds to a number of bytes. It goes before any image.
+        free_cache: shrinks the build cache to a number of bytes. The cache is pruned before any image.
     """
 
     def __init__(
@@ -95,7 +97,7 @@ class ImageCleaner:
             await trio.sleep(INTERVAL_S)
 
     async def look(self) -> None:
-        """Remove the images that are due. Raises EngineError."""
+        """Run one garbage collection pass. Raises EngineError."""
         settings = self.settings
         if not settings.prune:
             await self.all()
@@ -113,7 +115,7 @@ class ImageCleaner:
         )
 
     def note_build(self) -> None:
-        """A build has ended, so the cache may exceed its limit."""
+        """Record that a build has finished, so that the next pass checks the size of the build cache."""
         self._has_built = True
 
     async def _limit_cache(self, settings: ImageSettings) -> None:
@@ -140,7 +142,7 @@ class ImageCleaner:
         return bool(removed)
 
     async def all(self) -> Sequence[StoredImage]:
-        """All images on the engine. Their records are brought up to date. Raises EngineError."""
+        """Return all images on the engine, and update their records. Raises EngineError."""
         asked_at_s = self._now_s()
         images = await self._engine.list_images()
         await self.records.note_images(images, asked_at_s)
@@ -156,10 +158,10 @@ class ImageCleaner:
         recheck: bool = False,
         dry_run: bool = False,
     ) -> list[RemovedImage]:
-        """Remove the images that were not used for `unused_s`, and more until `want_bytes` are freed, oldest first.
+        """Remove images unused for `unused_s`, and then more until `want_bytes` are freed, least recently used first.
 
-        With `recheck`, also those are considered that were needed within the last hour. With `dry_run`, nothing is
-        removed. Raises EngineError.
+        With `recheck`, images that were found to be needed within the last hour are evaluated again. With `dry_run`,
+        nothing is removed. Raises EngineError.
         """
         async with self._one_at_a_time:
             images, now_s = await self.all(), clock.expiry_s(self._now_s())
@@ -200,7 +202,7 @@ class ImageCleaner:
         return removed
 
     def _unused(self, images: Sequence[StoredImage], *, foreign: bool) -> list[StoredImage]:
-        """The images without containers that may be removed, the longest unused first."""
+        """Return the removable images that have no containers, least recently used first."""
         unused = []
         for image in images:
             record = self.records.get(image.image_id)
@@ -221,7 +223,7 @@ class ImageCleaner:
             return ()
 
     async def _must_stay(self, image: StoredImage, needs: Needs) -> bool:
-        """Whether something needs the image and could not pull it again."""
+        """Return whether the image is needed now, or may be needed later and could not be pulled again."""
         known = references(image)
         if not known.isdisjoint(needs.now):
             return True
@@ -246,7 +248,7 @@ class ImageCleaner:
         return True
 
     async def _missing_bytes(self, settings: ImageSettings) -> float:
-        """How much must be freed on the disk of the images; 0 if it has room, or is on another machine."""
+        """Return how many bytes to free on the image disk; 0 if it has enough space or is on another machine."""
         disk = await self._measure_disk()
         return 0.0 if disk is None else missing_bytes(disk, settings.min_free)
 
@@ -264,17 +266,17 @@ class ImageCleaner:
     # -- for pulls
 
     async def note_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None:
-        """The registry has given `image` to `namespace` under `name`."""
+        """Record that `namespace` pulled `image` from its registry under `name`."""
         await self.records.note_pull(image.image_id, namespace, name, self._now_s(), new=image.pulled, login=login)
 
     def must_ask(self, image: ImageRef, namespace: str, name: str) -> bool:
-        """Whether the registry must be asked before containers of `namespace` use an image that is on the node."""
+        """Return whether the registry must authorize `namespace` before its containers may use this cached image."""
         record = self.records.get(image.image_id)
         return record is not None and not record.may_use(namespace, name)
 
 
 def missing_bytes(disk: Disk, min_free: float) -> float:
-    """How much must be freed so that `min_free` and a little more of the disk is free; 0 if that much is."""
+    """Return the bytes to free to reach `min_free` plus `HYSTERESIS`, or 0 if `min_free` is already free."""
     if disk.free >= min_free * disk.total:
         return 0.0
     return (min_free + HYSTERESIS) * disk.total - disk.free

@@ -1,6 +1,6 @@
-"""The space that images use on their own. Pure.
+"""Compute how much disk space removing an image frees, given that images share layers. Does no I/O.
 
-An engine stores a layer once for all images that have it, and reports only whole sizes.
+An engine stores a shared layer only once, but reports only each image's total size.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from runtime.engine.base import ImageLayer
 
 
 class SharedLayers:
-    """Which images still have a layer, while images are removed one by one."""
+    """Reference counts of layers, updated as images are removed one by one."""
 
     def __init__(self, images: Mapping[str, Sequence[ImageLayer]]) -> None:
         self._images = dict(images)
         self._users = Counter(key for layers in images.values() for key, _ in _stacked(layers))
 
     def own_bytes(self, image_id: str) -> int:
-        """The size of the layers that no other image has: the space that the image's removal frees."""
+        """Return the size of the layers that no other image has, which is the space that removing the image frees."""
         return sum(size for key, size in _stacked(self._images[image_id]) if self._users[key] == 1)
 
     def remove(self, image_id: str) -> int:
@@ -30,7 +30,7 @@ class SharedLayers:
 
 
 def _stacked(layers: Sequence[ImageLayer]) -> Iterator[tuple[int, int]]:
-    """Key and size of each layer. Layers are the same only if all layers below them are."""
+    """Yield a key and the size for each layer. Two layers have the same key only if all layers below them match."""
     below = 0
     for layer in layers:
         below = hash((below, layer.step, layer.size_bytes))

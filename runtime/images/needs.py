@@ -1,4 +1,7 @@
-"""The images that the cluster's workloads need. Pure."""
+"""Determine which images the cluster's workloads need on a node, to protect them from garbage collection.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -18,16 +21,16 @@ from runtime.engine.base import StoredImage
 
 
 class Needs(Struct, frozen=True):
-    """The images that must stay on a node.
+    """The images that must stay on a node, identified by their normalized names (see `reference`).
 
     Attributes:
-        now: the images of the node's tasks, of tasks whose volumes it has copies of, and of all jobs, by `reference`.
-            Those that the cluster holds are also there by their bare digests, because engines know them by the address
-            of their node's registry.
-        again: the images of apps' kept revisions: reference → name and namespace. A rollback or a new replica pulls
+        now: the images of the node's tasks, of tasks whose volumes the node mirrors, and of all jobs. Images stored in
+            the cluster's own registry are also listed by bare digest, because engines know them by the address of their
+            node's registry.
+        again: the images of apps' retained revisions: reference → name and namespace. A rollback or a new replica pulls
             them again, so they must stay only if the registry does not have them.
-        retained: the references of the images to which stacks can be rolled back, which must work without a registry.
-            They are in `again` too, for a full disk.
+        retained: the images to which stacks can be rolled back, which must work without a registry. They are also in
+            `again`, which applies when the disk is full.
     """
 
     now: frozenset[str]
@@ -36,7 +39,7 @@ class Needs(Struct, frozen=True):
 
 
 def needs_of(state: State, node_id: str) -> Needs:
-    """Takes a while if there are thousands of apps, so it should run in a thread."""
+    """Compute the images that a node needs. This is slow with thousands of apps, so run it in a thread."""
     specs: list[AppSpec | JobSpec] = [state.resolve_spec(task) for task in state.list_node_tasks(node_id)]
     for group in state.volume_groups.values():
         if node_id in group.mirror_ids:
@@ -61,7 +64,7 @@ def needs_of(state: State, node_id: str) -> Needs:
 
 
 def reference(image: str) -> str:
-    """The same text for all names of one image: the full name with the digest, or else with the tag."""
+    """Normalize an image name to its full form, with the digest if it has one, and otherwise with the tag."""
     digest = digest_in(image)
     if digest:
         return pinned(repository(image), digest)
@@ -69,5 +72,5 @@ def reference(image: str) -> str:
 
 
 def references(image: StoredImage) -> frozenset[str]:
-    """All references that mean this image, and its bare digests."""
+    """Return all normalized names of a stored image, plus its id and its bare digests."""
     return frozenset((image.image_id, *map(reference, (*image.names, *image.digests)), *map(digest_in, image.digests)))

@@ -1,4 +1,4 @@
-"""The images of this node, and the services by which users of any node list, pull and prune them."""
+"""The peer services through which users on any node list, pull and prune this node's images."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 
 class PullRequest(Struct, frozen=True):
-    """Pull the image that the registry has now, with the logins of `namespace`."""
+    """A request to pull the registry's current version of an image, with the credentials of `namespace`."""
 
     image: str
     namespace: str
 
 
 class PruneRequest(Struct, frozen=True):
-    """Remove all images that nothing needs, whatever their age; with `foreign` also those of other programs."""
+    """A request to remove all unneeded images, regardless of age.
+
+    With `foreign`, this includes images that Hivemind did not pull.
+    """
 
     foreign: bool
     dry_run: bool
@@ -35,7 +38,7 @@ LIST = Service("image.list", NOTHING, list[NodeImage])
 PROGRESS = Service("image.progress", NOTHING, list[PullUnderWay])
 PULL = Service("image.pull", PullRequest, PulledImage, timeout_s=3600.0)
 ENSURE = Service("image.ensure", ImageRequest, NOTHING, timeout_s=3600.0)
-"""Gets an image as a container would, so that its start cannot fail for lack of it."""
+"""Fetches an image as a container start would, so that the start cannot fail for lack of the image."""
 FIND = Service("image.available", ImageRequest, bool, timeout_s=20.0)
 """Returns whether the node or the registry has an image."""
 PRUNE = Service("image.prune", PruneRequest, list[RemovedImage], timeout_s=600.0)
@@ -50,9 +53,9 @@ def _translated() -> Iterator[None]:
 
 
 class NodeImages:
-    """All methods raise EngineTrouble.
+    """The handlers of the image services for this node. All methods raise EngineTrouble.
 
-    `plain`: returns the name that users know for the engine's name of an image.
+    `plain` maps the engine's name of an image to the name that users know.
     """
 
     def __init__(
@@ -123,7 +126,7 @@ class NodeImages:
             )
 
     async def check_login(self, host: str, username: str, password: str) -> None:
-        """Log in to a registry once. Raises LoginRefused."""
+        """Test registry credentials by logging in once. Raises LoginRefused."""
         place = place_of(host)
         login = RegistryLogin(place=place, username=username, password=password, source="this request")
         with _translated():

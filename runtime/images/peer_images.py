@@ -1,4 +1,4 @@
-"""Fetches an image from another node's engine, when its digest cannot be pulled from the registry."""
+"""Fetch an image from another node's engine when its digest can no longer be pulled from the registry."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ log = structlog.get_logger()
 
 
 class Offer(msgspec.Struct, frozen=True):
-    """The image that a node has for a request. `image_id` is empty if it has none that the namespace may use."""
+    """A node's response to an image request. `image_id` is empty if it has no image that the namespace may use."""
 
     image_id: str = ""
     architecture: str = ""
@@ -33,11 +33,11 @@ class Offer(msgspec.Struct, frozen=True):
 FIND = Service("image.find", ImageRequest, Offer)
 _EXPORT = "image.export"
 _STALL_S = 300.0
-"""The longest pause of an archive. An engine packs a large image before it sends the first byte."""
+"""The timeout between chunks of an archive. An engine packs a large image before it sends the first byte."""
 
 
 class PeerImages:
-    """Asks the other nodes for images, and answers them.
+    """Fetches images from other nodes, and serves this node's images to them.
 
     Args:
         load: loads an archive, as `EngineImages.load` does; None if the engine cannot.
@@ -65,7 +65,7 @@ class PeerImages:
             nodes.serve_stream(_EXPORT, self._export)
 
     async def fetch(self, image: str, namespace: str, name: str) -> bool:
-        """Load `image`, which has a digest, under `name`. Return whether a node has given it."""
+        """Load the digest-pinned `image` from another node under `name`. Returns whether any node provided it."""
         if self._load is None:
             return False
         request = ImageRequest(image, namespace, "never")
@@ -92,7 +92,7 @@ class PeerImages:
         return Offer(found.image_id, found.architecture)
 
     async def _export(self, peer: str, body: Any, stream: PeerStream) -> None:
-        """Send the archive. The other engine refuses one that ends early."""
+        """Send the image's archive to a peer. The receiving engine rejects a truncated archive."""
         if image_id := (await self._offer(msgspec.convert(body, ImageRequest))).image_id:
             try:
                 with suppress(PeerError):

@@ -1,4 +1,4 @@
-"""Remembers which images Hivemind pulled, and when each image was last used."""
+"""Record on disk which images Hivemind pulled, and when each image was last used."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _IMAGE_ID = re.compile(r"(sha256:)?[0-9a-f]+")
 
 
 class ImageRecord(Struct, frozen=True, omit_defaults=True):
-    """What this node knows of an image.
+    """This node's record of one image.
 
     Attributes:
-        used_at_s: when the image was pulled or last had a container, or first seen without one.
-        pulled: whether Hivemind brought it here.
-        login: whether its registry gave it only with a login.
-        namespaces: those whose logins got it.
-        repositories: those that gave it with a login.
+        used_at_s: when the image was pulled or last had a container, or else when it was first seen.
+        pulled: whether Hivemind pulled it.
+        login: whether its registry required credentials for it.
+        namespaces: the namespaces whose credentials have pulled it.
+        repositories: the repositories from which it was pulled with credentials.
         tags: the names without a digest under which Hivemind pulled it; None in records of earlier versions.
     """
 
@@ -44,17 +44,18 @@ class ImageRecord(Struct, frozen=True, omit_defaults=True):
     tags: tuple[str, ...] | None = None
 
     def owns(self, image: StoredImage) -> bool:
-        """Whether the image is only Hivemind's: it was pulled, and nobody else has given it a name."""
+        """Return whether the image is Hivemind's alone: Hivemind pulled it, and nobody else has tagged it."""
         names = [name for name in image.names if not digest_in(name)]
         if self.tags is None:
             return self.pulled and set(map(repository, names)) <= set(map(repository, image.digests))
         return self.pulled and set(map(reference, names)) <= set(self.tags)
 
     def may_use(self, namespace: str, image: str) -> bool:
-        """Whether containers of `namespace` may use the image under the name `image` without asking a registry.
+        """Return whether containers of `namespace` may use the image as `image` without checking with a registry.
 
-        What a login got is not for everybody, but the same image may also have been loaded or tagged on the node, under
-        a name of another repository. Ids and digests find an image whatever its names are.
+        An image pulled with credentials is private to the namespaces that pulled it. But the same image may also have
+        been loaded or tagged on the node under another repository's name, and anyone may use that name. Ids and digests
+        are restricted, because they find an image regardless of its names.
         """
         if not self.login or namespace in self.namespaces:
             return True
@@ -64,9 +65,9 @@ class ImageRecord(Struct, frozen=True, omit_defaults=True):
 
 
 class ImageRecords:
-    """The records by image id, in a file in `folder`.
+    """The image records by image id, persisted in a file in `folder`.
 
-    Without the file, all images count as those of other programs, which stay on the node.
+    If the file is missing, all images are treated as belonging to other programs, and so stay on the node.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -89,7 +90,7 @@ class ImageRecords:
     async def note_pull(
         self, image_id: str, namespace: str, image: str, now_s: float, *, new: bool, login: bool
     ) -> None:
-        """The registry has given `image` to `namespace`. `new`: the image was not on the engine before."""
+        """Record that `namespace` pulled `image`. `new` means that the image was not on the engine before."""
         known = self._records.get(image_id) or ImageRecord(now_s)
         namespaces, repositories = known.namespaces, known.repositories
         if login:
@@ -109,7 +110,7 @@ class ImageRecords:
         await self._save(now_s)
 
     async def note_images(self, images: Iterable[StoredImage], now_s: float) -> None:
-        """Apply a list of all images that the engine was asked for at `now_s`."""
+        """Update the records from the engine's complete image list, which was requested at `now_s`."""
         before = self._records
         # Images that were pulled since then are not in the list.
         self._records = {image_id: record for image_id, record in before.items() if record.used_at_s >= now_s}

@@ -1,4 +1,4 @@
-"""The images on a node, as the image gateway lists, pulls and removes them."""
+"""The result types and errors of listing, pulling and removing the images on a node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class LoginRefused(Exception):
-    """A registry refused a login; the text says why."""
+    """A registry rejected the credentials. The message gives the reason."""
 
 
 class NodeImage(Struct, frozen=True, kw_only=True):
@@ -14,8 +14,8 @@ class NodeImage(Struct, frozen=True, kw_only=True):
 
     Attributes:
         names: its tags; `digests`: its names in registries, with their digests.
-        size_bytes: with the layers that other images have, too.
-        containers: how many containers use it, also those of other programs.
+        size_bytes: including layers shared with other images.
+        containers: how many containers use it, including containers of other programs.
         pulled: whether Hivemind pulled it. Other images are removed only if a setting allows it.
         used_at_s: when it was pulled or last used.
     """
@@ -31,7 +31,7 @@ class NodeImage(Struct, frozen=True, kw_only=True):
 
 
 class PullUnderWay(Struct, frozen=True):
-    """The progress of a pull. `total_bytes` grows while the registry names more layers."""
+    """The progress of an image pull. `total_bytes` grows as the registry reports more layers."""
 
     image: str
     status: str
@@ -40,7 +40,7 @@ class PullUnderWay(Struct, frozen=True):
 
 
 class PulledImage(Struct, frozen=True):
-    """`new`: whether the image was not on the node before."""
+    """The result of an image pull. `new` is true if the image was not on the node before."""
 
     id: str
     digest: str | None
@@ -48,7 +48,7 @@ class PulledImage(Struct, frozen=True):
 
 
 class RemovedImage(Struct, frozen=True):
-    """`freed_bytes` counts the layers that no other image has."""
+    """An image that was removed. `freed_bytes` counts only the layers that no other image has."""
 
     id: str
     names: list[str]

@@ -1,6 +1,6 @@
-"""Keeps log lines that the engine would lose.
+"""Retain, buffer and search container logs.
 
 read_ahead   buffers a followed log, so that a slow reader loses no lines to the engine's log rotation
-search       selects lines that contain a text
-kept_logs    keeps the logs of removed containers for a day; `former_container` describes such a container
+search       selects the lines that contain a text
+kept_logs    retains the logs of removed containers for a day; `former_container` describes such a container
 """

@@ -1,4 +1,4 @@
-"""Containers that were removed, and whose logs their node keeps for a while."""
+"""The record of a removed container whose log its node retains for a while."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ class FormerContainer(Struct, frozen=True, kw_only=True):
     """A removed container whose log its node still has.
 
     Attributes:
-        task: the task as it was last.
-        namespace: that of its app or job; "" if it is unknown.
+        task: the task's last known state.
+        namespace: the namespace of its app or job; "" if it is unknown.
         removed_at_s: Unix time; 0 before the removal.
     """
 

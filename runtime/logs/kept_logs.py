@@ -1,7 +1,7 @@
-"""Keeps the logs of removed containers for a while.
+"""Retain the logs of removed containers for a while.
 
-If the log's files are on this machine, they are kept by hard links, which takes the same short time for every size.
-Other logs must be read from the engine. That takes longer, so only the end of logs of failed tasks is kept.
+If the log's files are on this machine, they are retained as hard links, which is equally fast for any size. Other logs
+must be read from the engine. That is slower, so in that case only the end of a failed task's log is retained.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 MAX_LOGS = 200
 MAX_FAILED = 20
-"""The newest logs of failed tasks are deleted last: they are the most wanted."""
+"""This many of the newest logs of failed tasks are deleted last, because users need them most."""
 MAX_AGE_S = 24 * 3600.0
 CLEAN_S = 3600.0
 MAX_TOTAL_BYTES = 256 * 1024 * 1024
@@ -45,20 +45,20 @@ MAX_BYTES = 1024 * 1024
 """The size of the stored end of a log that is read from the engine, or from another file system."""
 MAX_LINES = 10_000
 READ_TIMEOUT_S = 10.0
-"""If the engine takes longer to send the log, the container is removed without it."""
+"""The timeout for reading a log from the engine. After it, the container is removed without retaining its log."""
 _ABOUT = "about.json"
 _RECORDS = "00000001.log"
 
 
 class _Kept(Struct, frozen=True, kw_only=True):
-    """The content of `_ABOUT`."""
+    """The metadata stored with a retained log, in the file `_ABOUT`."""
 
     former: FormerContainer | None
     failed: bool = False
 
 
 class _Entry(Struct, frozen=True, kw_only=True):
-    """A stored log. Those of older versions have no `former`."""
+    """The index entry of a retained log. Logs stored by older versions have no `former`."""
 
     former: FormerContainer | None
     failed: bool
@@ -67,9 +67,9 @@ class _Entry(Struct, frozen=True, kw_only=True):
 
 
 class KeptLogs:
-    """Stores each log in a directory named by the container's id.
+    """The store of retained logs, with one directory for each container id.
 
-    `namespace_of`: the namespace of a container whose task is unknown; None if nobody may read its log.
+    `namespace_of` returns the namespace of a container whose task is unknown, or None if nobody may read its log.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class KeptLogs:
     ) -> None:
         """Store the log of a stopped container. A failure is logged, not raised.
 
-        `failed`: the id of the task if it has failed.
+        `failed` is the task's id if the task failed, otherwise "".
         """
         container_id = failed if former is None else former.task.id
         if former is not None:
@@ -124,7 +124,7 @@ class KeptLogs:
         return (self._folder / container_id).is_dir()
 
     async def former(self, *, namespace: str = "", app: str = "", container_id: str = "") -> list[FormerContainer]:
-        """The removed containers whose logs are kept: those of an app or job, or the one with this id."""
+        """Return the removed containers with retained logs, for an app or job, or for `container_id`."""
         async with self._lock:
             entries = await trio.to_thread.run_sync(self._known)
             formers = [entry.former for entry in entries.values() if entry.former is not None]
@@ -139,7 +139,7 @@ class KeptLogs:
     def lines(
         self, container_id: str, *, tail: int | None, since_s: float | None, until_s: float | None
     ) -> AsyncIterator[LogLines]:
-        """The stored lines of a container that `has` a log here; arguments as for `Engine.logs`."""
+        """Iterate over a retained log, which must exist (see `has`). The arguments are as for `Engine.logs`."""
         folder = self._folder / container_id
         found = LogIterator(folder, lambda: False, tail=tail, since_s=since_s, until_s=until_s, follow=False)
         return _KeptLines(folder, found)
@@ -147,7 +147,7 @@ class KeptLogs:
     # The methods below run in a worker thread, one at a time.
 
     def _known(self) -> dict[str, _Entry]:
-        """The stored logs, the oldest first."""
+        """Return the index of retained logs, oldest first, loading it on first use."""
         if self._entries is None:
             found = {}
             for path in self._folder.iterdir() if self._folder.is_dir() else ():
@@ -160,7 +160,7 @@ class KeptLogs:
         return self._entries
 
     def _link(self, container_id: str, engine: Engine, engine_id: str, kept: _Kept) -> bool:
-        """Store the log if its files are here."""
+        """Retain a log by linking its files. Returns False if the files are not accessible on this machine."""
         files = engine.log_files(engine_id)
         if not files.paths:
             return False
@@ -171,7 +171,7 @@ class KeptLogs:
         return True
 
     def _store(self, container_id: str, kept: _Kept, write: Callable[[Path], None]) -> None:
-        """`write` puts the log into the directory that it gets."""
+        """Store a log and its metadata. `write` is called with the directory in which to put the log's files."""
         entries = self._known()
         new, target = self._folder / f".{container_id}", self._folder / container_id
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -197,7 +197,7 @@ class KeptLogs:
 
 
 class _KeptLines(AsyncIterator[LogLines]):
-    """The lines of a stored log, which is converted when it is read for the first time."""
+    """An iterator over a retained log, which converts Docker's file format on the first read."""
 
     def __init__(self, folder: Path, lines: LogIterator) -> None:
         self._folder = folder
@@ -212,7 +212,7 @@ class _KeptLines(AsyncIterator[LogLines]):
 
 
 def _too_many(entries: dict[str, _Entry], now_s: float) -> list[str]:
-    """The logs to delete. `entries`: the oldest first."""
+    """Return the logs to delete because of the count, size or age limits. `entries` must be oldest first."""
     failed = dict.fromkeys([name for name, entry in entries.items() if entry.failed][-MAX_FAILED:])
     others = [name for name in entries if name not in failed]
     size, gone = 0, []
@@ -227,7 +227,7 @@ def _too_many(entries: dict[str, _Entry], now_s: float) -> list[str]:
 
 
 def _entry(folder: Path, kept: _Kept | None = None) -> _Entry:
-    """`kept`: the content of the directory's `_ABOUT`, if it is known."""
+    """Build the index entry for a log directory. Its metadata is read from disk unless given as `kept`."""
     if kept is None:
         try:
             kept = msgspec.json.decode((folder / _ABOUT).read_bytes(), type=_Kept)
@@ -238,7 +238,7 @@ def _entry(folder: Path, kept: _Kept | None = None) -> _Entry:
 
 
 def _link_all(files: LogFiles, folder: Path) -> None:
-    """Link the files of a log into `folder`, or copy the end of each from another file system. Raises OSError."""
+    """Hard-link a log's files into `folder`, or copy their ends if on another file system. Raises OSError."""
     for number, path in enumerate(files.paths, start=1):
         compressed = ".gz" if path.suffix == ".gz" else ""
         new = folder / (f"{number:08}.log" if files.form == "records" else f"{number:08}.json{compressed}")
@@ -252,7 +252,7 @@ def _link_all(files: LogFiles, folder: Path) -> None:
 
 
 def _copy_end(path: Path, new: Path) -> None:
-    """Copy the last MAX_BYTES, from the beginning of a line on."""
+    """Copy the last `MAX_BYTES` of a file, starting at a line boundary."""
     with path.open("rb") as file:
         start = max(0, os.fstat(file.fileno()).st_size - MAX_BYTES)
         if start:
@@ -268,7 +268,7 @@ def _write_records(folder: Path, lines: Iterable[LogLines]) -> None:
 
 
 def _convert(folder: Path) -> None:
-    """Replace files of Docker's by one of records."""
+    """Convert Docker's JSON log files in `folder` into a single file in the embedded engine's record format."""
     paths = sorted(folder.glob("0*.json*"))
     if not paths:
         return

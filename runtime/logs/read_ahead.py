@@ -1,6 +1,6 @@
-"""Buffers a followed log for a slow reader, because the engine's log rotation deletes lines that are not read in time.
+"""Buffer a followed container log, so that a slow reader does not lose lines to the engine's log rotation.
 
-If the buffer is full, the oldest lines are dropped, and a notice tells the reader how many.
+If the buffer fills up, the oldest lines are dropped, and a notice tells the reader how many.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ BUFFER_BYTES = 16 * 1024 * 1024
 TAKEN_BYTES = 256 * 1024
 """The approximate size of the batches that the reader gets."""
 GATHER_S = 0.01
-"""The shortest time between two batches: lines that arrive in quick succession are gathered."""
+"""The minimum time between two batches, so that lines arriving in quick succession are coalesced."""
 READ_PAUSE_S = 0.001
 """The pause between reads while lines arrive in quick succession, so that each read gets several. A Unix socket buffers
 280 small writes and then blocks the engine, so a longer pause would slow it down."""
 _LINE_BYTES = 200
-"""The memory that a line takes beside its text."""
+"""The memory overhead of a line, in addition to its text."""
 
 
 class LogBuffer:
-    """A queue of batches of lines, with a limit on its size. Pure."""
+    """A size-limited queue of batches of log lines."""
 
     def __init__(self, max_bytes: int = BUFFER_BYTES) -> None:
         self._max_bytes = max_bytes
@@ -53,7 +53,7 @@ class LogBuffer:
             self._missing += len(dropped)
 
     def take(self) -> LogLines:
-        """Remove and return about TAKEN_BYTES of the oldest lines, after a notice if lines before them were dropped."""
+        """Remove and return about `TAKEN_BYTES` of the oldest lines, preceded by a notice if any lines were dropped."""
         taken: LogLines = []
         left = TAKEN_BYTES
         while self._batches and left > 0:
@@ -71,7 +71,10 @@ class LogBuffer:
 async def read_ahead(
     lines: AsyncIterator[LogLines], now_s: Callable[[], float], buffer: LogBuffer | None = None
 ) -> AsyncIterator[AsyncIterator[LogLines]]:
-    """Read `lines` into a buffer, and yield an iterator over it. It raises the errors of `lines` in their place."""
+    """Read `lines` into a buffer in the background, and yield an iterator over that buffer.
+
+    An error from `lines` is raised by the iterator after the lines that preceded it.
+    """
     reader = _Reader(lines, now_s(), LogBuffer() if buffer is None else buffer)
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
@@ -100,8 +103,8 @@ class _Reader(AsyncIterator[LogLines]):
         last_read_s = 0.0
         try:
             async for lines in self._lines:
-                # Older lines than this request cannot be lost, because the engine keeps their files open. So wait
-                # for the reader.
+                # Lines older than this request cannot be lost, because the engine keeps their files open. So wait for
+                # the reader.
                 while self._buffer.half_full and lines[0].timestamp_s < self._began_s:
                     await self._changed.wait()
                 self._buffer.put(lines)

@@ -1,6 +1,6 @@
-"""Searches logs where they are, so that only matching lines travel to the client.
+"""Search a container's log on its own node, so that only matching lines are sent to the client.
 
-A search is for a fixed text. It takes the same short time for every text, so no search can hold the node.
+Only fixed strings are supported. Every search is then equally fast, so no search can tie up the node.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from runtime.container_access import LogLines, LogSearch
 
 
 def matcher(search: LogSearch) -> Callable[[LogLines], LogLines]:
-    """Returns a function that selects the lines with the text."""
+    """Return a function that selects the lines that contain the search text."""
     text = search.text.encode()
     if not search.ignore_case:
         return lambda lines: [line for line in lines if text in line.text]
@@ -23,7 +23,7 @@ def matcher(search: LogSearch) -> Callable[[LogLines], LogLines]:
 
 
 class Matching(AsyncIterator[LogLines]):
-    """The lines with the text."""
+    """An iterator that filters batches of log lines down to those containing the search text."""
 
     def __init__(self, lines: AsyncIterator[LogLines], search: LogSearch) -> None:
         self._lines = lines
@@ -36,7 +36,7 @@ class Matching(AsyncIterator[LogLines]):
 
 
 class After(AsyncIterator[LogLines]):
-    """The lines `first`, and then those of `rest`."""
+    """An iterator that yields the batch `first`, and then the batches of `rest`."""
 
     def __init__(self, first: LogLines, rest: AsyncIterator[LogLines] | None = None) -> None:
         self._first = first

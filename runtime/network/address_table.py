@@ -1,6 +1,7 @@
-"""The routes of virtual addresses that lead to replicas on all ports and protocols. Pure.
+"""The routes of services' virtual IP addresses that forward all ports and protocols to replicas. Does no I/O.
 
-Only the kernel can serve them. The ports that a service declares have routes of their own, which come first.
+Only the kernel can serve these routes; the userspace proxy cannot. The ports that a service declares have their own
+routes, which take precedence.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from runtime.network.weights import weights_of
 from runtime.supervision.containment import Units
 
 SAME_PORT = 0
-"""The port of backends that get each connection at the port to which the client sent it."""
+"""The backend port that means "the same port that the client connected to"."""
 
 
 class AddressTable:
-    """Maps each such virtual address to its route in `routes`."""
+    """The all-ports route of each virtual IP address, in `routes`, updated incrementally."""
 
     def __init__(self) -> None:
         self.routes: dict[str, Route] = {}
@@ -61,7 +62,10 @@ class AddressTable:
 
 
 def _build_route(state: State, service: Service) -> Route:
-    """Replicas outside of the overlay are left out: only the proxy reaches them, at declared ports."""
+    """Build a service's all-ports route.
+
+    Replicas outside the overlay network are omitted: only the proxy can reach them, and only on declared ports.
+    """
     ranges = (Network() if state.cluster is None else state.cluster.network).ranges
     tasks = []
     backends: list[Backend] = []

@@ -1,4 +1,7 @@
-"""Chooses the backend of each connection: strategies, session affinity, locality and circuit breaking. Pure."""
+"""The userspace load balancer, which chooses the backend for each proxied connection. Does no I/O.
+
+It implements the balancing strategies, session affinity, preference for local backends, and circuit breaking.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ if TYPE_CHECKING:
     from random import Random
 
 MAX_STICKY_CLIENTS = 65_536
-"""The most clients with session affinity per frontend; the least recently used one is dropped first."""
+"""The maximum number of session affinity entries per frontend. The least recently used is evicted first."""
 
 
 class SmoothRoundRobin:
@@ -34,7 +37,7 @@ class SmoothRoundRobin:
         self._credit = {key: credit for key, credit in self._credit.items() if key in keys}
 
     def next(self, keys: Sequence[str], weights: Sequence[int]) -> int:
-        """The index of the key whose turn it is."""
+        """Advance the rotation and return the index of the selected key."""
         for _ in range(self._skip % max(1, sum(weights))):
             self._turn(keys, weights)
         self._skip = 0
@@ -51,7 +54,7 @@ class SmoothRoundRobin:
 
 
 class Balancer:
-    """Balances the connections of one frontend.
+    """The load balancer of one frontend (a published port or a port of a virtual IP address).
 
     `first` offsets the start of the rotation. Nodes use different offsets, so that single requests to different nodes
     do not all reach the same backend.
@@ -81,11 +84,11 @@ class Balancer:
         self._turns.keep(keys)
 
     def has(self, backend: Backend) -> bool:
-        """Whether `backend` is still part of the route."""
+        """Return whether `backend` is still part of the route."""
         return self._backends.get(backend.task_id) == backend
 
     def candidates(self, client: str, now_s: float, *, local: str = "") -> list[Backend]:
-        """The backends to try for one connection of `client`, in order of preference.
+        """Return the backends to try for one connection from `client`, in order of preference.
 
         The strategy's choice comes first and backends with an open circuit come last. `local` is the id of the node
         to prefer if the policy asks for it.
@@ -136,7 +139,7 @@ class Balancer:
         return key if self._policy.sticky_s and now_s < until_s else ""
 
     def _turn(self, keys: list[str], client: str) -> list[str]:
-        """All of `keys`, starting with the one that the strategy picks."""
+        """Return `keys` in the order in which to try them, starting with the strategy's choice."""
         match self._policy.strategy:
             case Strategy.RANDOM:
                 return sorted(keys, key=lambda key: -self._score(key, self._rng.random()))
@@ -158,10 +161,10 @@ class Balancer:
         return keys[self._turns.next(keys, [self._weights[key] for key in keys])]
 
     def _score(self, key: str, uniform: float) -> float:
-        """The score of a backend in weighted rendezvous hashing; the highest one wins.
+        """Return a backend's score in weighted rendezvous hashing. The highest score wins.
 
-        Each backend wins in proportion to its weight. When another one is added or removed, clients of the others keep
-        their backend (Efraimidis and Spirakis 2006).
+        Each backend wins in proportion to its weight. When a backend is added or removed, clients of the other backends
+        keep theirs (Efraimidis and Spirakis 2006).
         """
         return math.log(max(uniform, 1e-300)) / self._weights[key]
 

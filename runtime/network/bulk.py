@@ -1,6 +1,8 @@
-"""Bulk transfers between connections, files and hashes, in threads.
+"""Run bulk data transfers between sockets, files and hashes in worker threads.
 
-In the event loop, a turn for each piece costs more CPU than the piece itself, and all other tasks wait meanwhile.
+On the event loop, scheduling each chunk would cost more CPU than processing it, and would delay all other tasks. So a
+transfer is written as a generator (`Steps`) that yields a `Wait` whenever it needs a socket to be ready. `transfer`
+drives that generator in threads, and leaves only long waits to the event loop.
 """
 
 from __future__ import annotations
@@ -21,18 +23,18 @@ T = TypeVar("T")
 Bytes = bytes | bytearray | memoryview
 
 _PATIENCE_S = 0.2
-"""How long a thread waits for a connection. After that, the event loop does."""
+"""How long a thread waits for a socket before it hands the wait over to the event loop."""
 _BURST_S = 0.5
-"""How long a transfer runs until the event loop can cancel it, and other transfers get their turn."""
+"""How long a transfer runs in a thread before returning to the event loop, which allows cancellation and fairness."""
 _THREADS = trio.CapacityLimiter(32)
-"""Of their own, since those of other tasks should not wait for slow connections."""
+"""A separate thread limit for transfers, so that other tasks' threads do not queue behind slow connections."""
 
 
 class Wait(NamedTuple):
-    """What a transfer waits for: room in a connection's buffer for sending, or data.
+    """A transfer's request to wait until a socket is writable or readable.
 
-    The kernel gathers `wanted_bytes` of data for at most `gather_s`. Each read costs the same CPU, and bulk data
-    arrives in pieces of a few packets. After `idle_s`, the wait raises TooSlowError.
+    For reads, the kernel accumulates `wanted_bytes` for at most `gather_s`. This saves CPU, because every read costs
+    about the same and bulk data arrives only a few packets at a time. After `idle_s`, the wait raises TooSlowError.
     """
 
     connection: trio.socket.SocketType
@@ -43,22 +45,25 @@ class Wait(NamedTuple):
 
 
 Steps = Generator[Wait, None, T]
-"""A transfer. It yields before each read, and where sending must wait. Between two steps, its thread can change."""
+"""A transfer, as a generator that yields before each read and whenever a send would block.
+
+It may be resumed in a different thread after each yield.
+"""
 
 
 class BulkPieces(AsyncIterator[T]):
-    """Pieces of data that can also be passed on in a thread."""
+    """An async iterator of data chunks that can alternatively be drained in a worker thread."""
 
     @abstractmethod
     async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
-        """Pass the remaining pieces to `take`. Raises the errors of both."""
+        """Pass all remaining chunks to `take`. Raises the errors of both the source and `take`."""
 
 
 async def transfer(steps: Steps[T]) -> T:
-    """Run `steps` in threads, and return their result.
+    """Run `steps` in worker threads and return its result.
 
-    They may catch the TooSlowError of a wait, and continue without that connection. Raises the errors of `steps`, and
-    those of a closed connection.
+    The generator may catch a wait's TooSlowError and continue without that connection. Raises the errors of `steps`,
+    and the errors of a closed connection.
     """
     result: list[T] = []
     too_slow: trio.TooSlowError | None = None
@@ -75,7 +80,7 @@ async def transfer(steps: Steps[T]) -> T:
 
 
 def limited(steps: Steps[T], idle_s: float) -> Steps[T]:
-    """`steps`, each of whose waits raises TooSlowError after `idle_s`."""
+    """Wrap `steps` so that each of its waits raises TooSlowError after `idle_s`."""
     try:
         while True:
             try:
@@ -89,8 +94,10 @@ def limited(steps: Steps[T], idle_s: float) -> Steps[T]:
 
 
 async def in_event_loop(steps: Steps[T]) -> T:
-    """As `transfer`, without threads: for little data, and for clients that have not logged in. A TooSlowError ends
-    it."""
+    """Like `transfer`, but on the event loop: for small amounts of data, and for unauthenticated clients.
+
+    A TooSlowError ends the transfer.
+    """
     try:
         while True:
             try:
@@ -114,9 +121,10 @@ async def _ready(waits: Wait) -> None:
 
 
 def _burst(steps: Steps[T], too_slow: trio.TooSlowError | None, result: list[T]) -> Wait | None:
-    """Returns what the transfer waits for; None at its end, with its result in `result`.
+    """Advance the transfer in this thread until a socket is not ready or `_BURST_S` has passed.
 
-    `too_slow`: the error of the last wait.
+    Returns the pending `Wait`, or None if the transfer has finished, in which case its result is appended to `result`.
+    `too_slow` is the previous wait's error, if any, and is thrown into the generator.
     """
     ends_s = time.monotonic() + _BURST_S
     while True:

@@ -1,11 +1,11 @@
-"""Circuit breaking: skip a backend after failed connections, then try it again. Pure."""
+"""A circuit breaker for the load balancer: skip a backend for a while after failed connections. Does no I/O."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
 AVOID_S = 5.0
-"""The first pause after a failed dial: about as long as the cluster takes to detect a lost node."""
+"""How long a backend is first skipped after a failed connection: about the time to detect a lost node."""
 MAX_AVOID_S = 60.0
 
 
@@ -15,7 +15,7 @@ class _Failures(Struct, frozen=True):
 
 
 class CircuitBreaker:
-    """Tracks the backends of one frontend by key.
+    """Tracks the connection failures of one frontend's backends, by key.
 
     Every failure opens the circuit for a pause. From `threshold` consecutive failures on, each pause is twice as long
     as the one before, up to `MAX_AVOID_S`.
@@ -40,10 +40,10 @@ class CircuitBreaker:
         self._failures.pop(key, None)
 
     def is_open(self, key: str, now_s: float) -> bool:
-        """Whether the backend is to be avoided now."""
+        """Return whether the backend's circuit is open, meaning that it should be skipped for now."""
         failures = self._failures.get(key)
         return failures is not None and now_s < failures.until_s
 
     def broken(self, now_s: float) -> list[str]:
-        """The backends avoided now that have failed at least `threshold` times in a row."""
+        """Return the currently skipped backends that have failed at least `threshold` times in a row."""
         return [k for k, f in self._failures.items() if f.count >= self.threshold and now_s < f.until_s]

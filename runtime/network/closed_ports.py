@@ -1,4 +1,4 @@
-"""Reports published ports that this node cannot open: port, app and reason."""
+"""Report the published ports that this node cannot open, with their app and the reason, as a node condition."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.network.group_sockets import ClosedPortSet
 from runtime.node.conditions import NodeConditions
 
 MAX_REPORTED_PORTS = 10
-"""The rest is only counted: every node stores the message."""
+"""The maximum number of ports listed. The rest are only counted, because every node stores the message."""
 _HINTS = {
     errno.EACCES: "the daemon must be root, or have CAP_NET_BIND_SERVICE, for a port below 1024",
     errno.EMFILE: "raise the daemon's limit on open files: LimitNOFILE or `ulimit -n`",
@@ -53,7 +53,7 @@ class ClosedPorts:
         self._failed_once.add(port)
 
     async def name_holder(self, port: PublishedPort) -> None:
-        """After `failed`, add the container that has the port to its message."""
+        """After `failed`, add the container that occupies the port to the port's message."""
         message = self._closed.get(port)
         holder = await self._find_holder(port) if message and self._find_holder else ""
         if holder and self._closed.get(port) == message:
@@ -63,7 +63,7 @@ class ClosedPorts:
         self._report()
 
     def resolved(self, port: PublishedPort) -> None:
-        """The port was opened, or is no longer published."""
+        """Clear a port's failure, because it was opened or is no longer published."""
         self._failed_once.discard(port)
         self._holders.pop(port, None)
         if self._closed.pop(port, None) is not None:
@@ -71,7 +71,7 @@ class ClosedPorts:
             self._report()
 
     def failed_in_groups(self, closed: Iterable[ClosedPortSet]) -> None:
-        """These are now all closed ports of groups. Each set is one message."""
+        """Replace the current failures of port groups (large port ranges). Each set becomes one message."""
         before, self._failed_in_groups, self._group_messages = self._failed_in_groups, {}, []
         for ports in closed:
             numbers = ports.numbers

@@ -1,4 +1,4 @@
-"""Datagrams to a backend: over a UDP socket on this node, framed in a peer stream to another node."""
+"""Relay UDP datagrams to a backend: over a socket on this node, or framed in a peer stream to another node."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class StreamDatagrams:
 
 
 async def exchange(left: Datagrams, right: Datagrams, *, broken: tuple[type[Exception], ...], idle_s: float) -> None:
-    """Copy until one side ends or raises an error in `broken`, or no datagram arrives for `idle_s`."""
+    """Relay datagrams in both directions until one side ends, raises an error in `broken`, or idles for `idle_s`."""
     async with trio.open_nursery() as nursery:
         scope = nursery.cancel_scope
         scope.deadline = trio.current_time() + idle_s

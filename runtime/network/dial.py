@@ -1,8 +1,8 @@
-"""Connections to a replica: direct on this node, through a peer stream to another one.
+"""Connect the routing mesh's proxy to a replica: directly on this node, or through a peer stream otherwise.
 
 The request that opens the stream names a task, a container port and a protocol. The receiving node dials only tasks
-that its own copy of the State places on it, so a peer cannot make it connect to anything else. It answers one status
-byte; then the stream carries the connection's bytes or, for UDP, length-prefixed datagrams.
+that its own copy of the cluster state places on it, so a peer cannot make it connect to anything else. It responds with
+one status byte. After that, the stream carries the connection's bytes or, for UDP, length-prefixed datagrams.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, PeerError
 
 @asynccontextmanager
 async def dial_local(backend: Backend) -> AsyncIterator[ByteStream]:
-    """Raises DialFailed."""
+    """Open a direct TCP connection to a backend. Raises DialFailed."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
             stream = await trio.open_tcp_stream(backend.address, backend.port)
@@ -50,7 +50,7 @@ async def dial_local(backend: Backend) -> AsyncIterator[ByteStream]:
 
 @asynccontextmanager
 async def dial_local_udp(backend: Backend) -> AsyncIterator[Datagrams]:
-    """Raises DialFailed."""
+    """Open a UDP socket connected directly to a backend. Raises DialFailed."""
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
         try:
             await socket.connect((backend.address, backend.port))
@@ -67,12 +67,12 @@ class Dialer:
         self._peers = peers
 
     def dial(self, backend: Backend) -> AbstractAsyncContextManager[ByteStream]:
-        """Raises DialFailed when the context is entered."""
+        """Open a TCP connection to a backend on any node. Entering the context raises DialFailed on failure."""
         return dial_local(backend) if self._is_local(backend) else self._dial_remote(backend, "tcp")
 
     @asynccontextmanager
     async def dial_udp(self, backend: Backend) -> AsyncIterator[Datagrams]:
-        """Raises DialFailed when the context is entered."""
+        """Open a UDP flow to a backend on any node. Entering the context raises DialFailed on failure."""
         if self._is_local(backend):
             async with dial_local_udp(backend) as datagrams:
                 yield datagrams
@@ -81,7 +81,7 @@ class Dialer:
                 yield StreamDatagrams(stream)
 
     def _is_local(self, backend: Backend) -> bool:
-        """Whether this node connects by itself; external endpoints have no node id."""
+        """Return whether to connect directly: the backend is on this node, or is an external endpoint (no node id)."""
         return backend.node_id in (self.node_id, "")
 
     @asynccontextmanager
@@ -90,7 +90,7 @@ class Dialer:
         label = f"{backend.task_id} on {backend.node_id}"
         opened = False
         try:
-            # Dialling has a timeout of its own, which does not count the time in the queue for it.
+            # Dialing has its own timeout, which excludes the time spent queuing for it.
             async with self._peers.open_stream(backend.node_id, SERVICE, request) as stream:
                 upstream = None
                 with trio.move_on_after(2 * CONNECT_TIMEOUT_S):
@@ -132,7 +132,7 @@ class _PrefixedStream:
 
 
 class MeshServer:
-    """The receiving end: connects mesh streams from peers to tasks of this node."""
+    """The server side, which connects mesh streams from other nodes to this node's tasks."""
 
     def __init__(self, node_id: str, fsm: StateMachine, *, idle_s: float, udp_idle_s: float) -> None:
         self._node_id = node_id
@@ -162,7 +162,11 @@ class MeshServer:
             return
 
     def _requested_backend(self, request: Any) -> Backend:
-        """Raises DialFailed if the request is malformed or names anything but a served port of a task of this node."""
+        """Validate a peer's request and return the backend that it names.
+
+        Raises DialFailed if the request is malformed, or names anything other than a served port of a task on this
+        node.
+        """
         if not isinstance(request, dict):
             raise DialFailed("not a mesh request")
         task_id, container_port = request.get("task_id"), request.get("container_port")
@@ -179,14 +183,14 @@ class MeshServer:
 
 
 def _exposes(state: State, task: Task, container_port: int) -> bool:
-    """Whether the task's own spec or its service declares the port, or a route asks for logins at it."""
+    """Return whether the task's spec or service declares the port, or a route uses it for forward authentication."""
     app = state.apps.get(task.app)
     services = [state.services.get(name) for name in (() if app is None else app.service_names)]
     if container_port in state.resolve_spec(task).container_ports or any(
         port.target == container_port for service in services if service is not None for port in service.ports
     ):
         return True
-    # Compose files rarely declare the port of a login server.
+    # Compose files rarely declare the port of an authentication server.
     apps = map(state.apps.__getitem__, state.get_members(lookups.APPS_BY_TRAIT, "forward auth"))
     asking = (route.forward_auth for each in apps for route in each.spec.routes)
     return any(auth is not None and auth.server.service_port == container_port for auth in asking)

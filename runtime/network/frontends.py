@@ -1,4 +1,7 @@
-"""What clients connect to: published ports, ports of virtual addresses, and groups of either. Pure."""
+"""The types of load balancer frontends, which are the endpoints that clients connect to.
+
+A frontend is a published host port, a port of a service's virtual IP address, or a group of either.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,10 @@ from msgspec import Struct
 from consensus.model.published_port import PublishedPort
 
 ALL_IPV6 = "::"
-"""The address of the second socket of a port that is published at all addresses. No route has a frontend with it."""
+"""The bind address of the extra IPv6 socket of a port that is published on all addresses.
+
+No route has a frontend with this address.
+"""
 
 
 class ServiceAddress(Struct, frozen=True, order=True):
@@ -22,14 +28,14 @@ class ServiceAddress(Struct, frozen=True, order=True):
 
 
 SinglePort = PublishedPort | ServiceAddress
-"""A host port of any node, or a virtual address inside the overlay."""
+"""A port published on every node, or a port of a virtual IP address inside the overlay network."""
 
 
 class PortGroup(Struct, frozen=True):
-    """Many ports of one address and protocol that lead to the same replicas, such as the range of a TURN server.
+    """A large set of ports with one address and protocol that lead to the same replicas, such as a TURN range.
 
-    The group's route is the route of `first`, its lowest port. A port that is higher by some number leads to container
-    ports that are higher by the same number.
+    The group uses the route of `first`, its lowest port. A port at some offset from `first` maps to container ports at
+    the same offset.
     """
 
     first: SinglePort
@@ -40,7 +46,7 @@ class PortGroup(Struct, frozen=True):
         return self.first.protocol
 
     def port(self, number: int) -> SinglePort:
-        """The port of the group that has `number`."""
+        """Return the group's single port with this number."""
         if isinstance(self.first, ServiceAddress):
             return ServiceAddress(self.first.virtual_ip, number, self.protocol)
         return PublishedPort(number, self.protocol, self.first.address)
@@ -61,5 +67,5 @@ def port_number(port: SinglePort) -> int:
 
 
 def port_address(port: SinglePort) -> str:
-    """The address that clients connect to; "" for all addresses of a node."""
+    """Return the address that clients connect to, or "" for all of a node's addresses."""
     return port.virtual_ip if isinstance(port, ServiceAddress) else port.address

@@ -1,4 +1,7 @@
-"""Reads less often: each read costs the same CPU, and bulk data arrives in pieces of a few packets."""
+"""Coalesce socket reads of bulk data, to save CPU.
+
+Every read costs about the same CPU, and bulk data arrives only a few packets at a time.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,10 @@ import trio
 
 
 async def gathered(connection: trio.socket.SocketType, wanted_bytes: int, timeout_s: float) -> None:
-    """Return when `wanted_bytes` can be read, for which the kernel enlarges its buffer; at the end of the connection;
-    or after `timeout_s`. A timeout that passes costs more than several reads."""
+    """Wait until `wanted_bytes` are readable, the connection ends, or `timeout_s` passes.
+
+    The kernel enlarges its receive buffer as needed. Reaching the timeout costs more than several reads.
+    """
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, wanted_bytes)
     try:
         with trio.move_on_after(timeout_s):

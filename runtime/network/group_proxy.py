@@ -1,4 +1,7 @@
-"""The proxy of a group of ports. All its ports share one balancer, so that session affinity holds across them."""
+"""The userspace proxy for a port group, which is a large range of ports that lead to the same replicas.
+
+All ports in the group share one balancer, so that session affinity holds across them.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +25,17 @@ log = structlog.get_logger()
 
 _FILES_PER_CONNECTION = 2
 _TRUSTED_SILENCE_S = 5.0
-"""The kernel keeps its entry of a silent UDP client for 30 s. Afterwards the same client may mean another port."""
+"""After this much silence, a UDP client's original port is looked up again.
+
+The kernel keeps a silent client's conntrack entry for 30 s. After that, the same client address may mean another port.
+"""
 _Address = tuple[str, int]
 _Flow = tuple[socket.socket, int, _Address, reply_source.Ancillary]
-"""The socket, the number of the port, the client, and the address of this node that it has asked."""
+"""The key of a UDP flow: the socket, the port number, the client, and the local address that the client sent to."""
 
 
 class _Redirect:
-    """The port that a UDP client asked for, and when its last datagram came."""
+    """The port that a redirected UDP client originally sent to, and the time of its last datagram."""
 
     def __init__(self, number: int, now_s: float) -> None:
         self.number = number
@@ -37,11 +43,11 @@ class _Redirect:
 
 
 class GroupProxy:
-    """Takes connections and datagrams from sockets that are ready, and forwards each flow in a task of `nursery`.
+    """Accepts connections and datagrams from ready sockets, and forwards each flow in a task of `nursery`.
 
     Args:
-        forward_tcp, forward_udp: serve one flow until its end, given the number of its port.
-        max_flows: further connections are closed, and datagrams of further clients are dropped.
+        forward_tcp, forward_udp: forward one flow until it ends, given its port number.
+        max_flows: beyond this many flows, new connections are closed and datagrams from new clients are dropped.
     """
 
     def __init__(
@@ -66,7 +72,7 @@ class GroupProxy:
         self._redirects: dict[_Address, _Redirect] = {}
 
     def take(self, ready: socket.socket, number: int | None = None) -> None:
-        """Takes one connection or datagram. `number` is None if the kernel redirects all ports to this socket."""
+        """Accept one connection or datagram. `number` is None if the kernel redirects all ports to this socket."""
         try:
             if self.group.protocol == "tcp":
                 self._accept(ready, number)
@@ -79,7 +85,7 @@ class GroupProxy:
             log.info("mesh_flow_failed", port=str(self.group), reason=str(error))
 
     def end_udp_flows(self) -> None:
-        """Ends all UDP flows: the next datagram of a client chooses its backend again. TCP connections go on."""
+        """End all UDP flows, so that each client's next datagram chooses a backend again. TCP is unaffected."""
         for _, scope in self._clients.values():
             scope.cancel()
 
@@ -120,7 +126,11 @@ class GroupProxy:
         self._clients[key][0].enqueue(data)
 
     def _find_redirect(self, gateway: socket.socket, client: _Address) -> _Redirect:
-        """The kernel gives each flow to `gateway` another source port. Raises OSError."""
+        """Look up the port that a redirected UDP client originally sent to. Raises OSError.
+
+        The client's address identifies the flow, because the kernel gives each flow to `gateway` a different source
+        port.
+        """
         known, now_s = self._redirects.get(client), trio.current_time()
         if known is None or now_s - known.seen_s > _TRUSTED_SILENCE_S:
             return _Redirect(conntrack.original_port(client, gateway.getsockname()), now_s)
@@ -138,7 +148,7 @@ class GroupProxy:
             self._release()
 
     def _admit(self) -> bool:
-        """Counts a new flow; False if there is no room for it."""
+        """Count a new flow, or return False if the flow limit or the file descriptor budget is reached."""
         reason = f"the ports have {self._max_flows} flows"
         if self._flows < self._max_flows:
             try:
@@ -160,7 +170,7 @@ class GroupProxy:
 
 
 async def _send(own: socket.socket, address: _Address, source: reply_source.Ancillary, data: bytes) -> None:
-    """A datagram for which the socket has no room is dropped, as on any network. Raises OSError."""
+    """Send a reply datagram, dropping it if the socket's buffer is full, as any network may. Raises OSError."""
     await trio.lowlevel.checkpoint()
     with suppress(BlockingIOError):
         own.sendmsg([data], source, 0, address)

@@ -1,7 +1,7 @@
-"""The sockets of all published groups of ports, served by one task.
+"""The listening sockets of all published port groups (large port ranges), served by a single task.
 
-A task for each of 10,000 sockets would take a hundred MB, and starting or cancelling them would hold the event loop.
-Sockets belong to ports, not to groups: they stay open while a deployment splits or extends a range.
+A task for each of 10,000 sockets would take a hundred MB, and starting or cancelling them would block the event loop.
+Sockets belong to ports, not to groups, so they stay open while a deployment splits or extends a range.
 """
 
 from __future__ import annotations
@@ -27,14 +27,17 @@ from runtime.network.tcp_port import IP_FREEBIND
 log = structlog.get_logger()
 
 Place = tuple[str, str]
-"""A protocol, and an address at which ports are published: "" for the daemon's own, or `ALL_IPV6`."""
+"""A protocol and a bind address for published ports. The address may be "" for the daemon's own, or `ALL_IPV6`."""
 _BACKLOG = 512
 _READY_PER_STEP = 64
 _SOCKET_WORK = 10
 
 
 class ClosedPortSet(Struct, frozen=True):
-    """Ports at one place that could not be opened for the same reason. `errno` is EMFILE if the budget is spent."""
+    """Ports with the same protocol and address that could not be opened for the same reason.
+
+    `errno` is EMFILE if the file descriptor budget is exhausted.
+    """
 
     place: Place
     errno: int
@@ -42,7 +45,7 @@ class ClosedPortSet(Struct, frozen=True):
 
 
 def open_socket(host: str, port: int, protocol: str) -> socket.socket:
-    """A socket that does not block, bound to an address that this machine need not have yet. Raises OSError."""
+    """Return a non-blocking socket bound to an address that this machine need not have yet. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     opened = socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM)
     try:
@@ -64,12 +67,12 @@ def open_socket(host: str, port: int, protocol: str) -> socket.socket:
 
 
 class GroupSockets:
-    """Keeps the wanted ports open, and tries again those that it could not open.
+    """Keeps the desired ports open, and retries the ports that it could not open.
 
     Args:
-        bind_address: the address of ports that are published at all addresses.
-        ready: takes one connection or datagram from the socket of a port.
-        report: gets the ports that are closed, and those among them at which another program listens.
+        bind_address: the address to bind for ports that are published on all addresses.
+        ready: called to accept one connection or datagram from a port's socket.
+        report: called with the ports that could not be opened, and the subset on which another program listens.
     """
 
     def __init__(
@@ -98,19 +101,19 @@ class GroupSockets:
             self._changed.set()
 
     def wants(self, number: int, protocol: str) -> bool:
-        """Whether a port is wanted at all addresses."""
+        """Return whether this port should be open on all addresses."""
         return number in self._wanted.get((protocol, ""), ())
 
     def is_open(self, port: PublishedPort) -> bool:
         return port.host_port in self._open.get((port.protocol, port.address), ())
 
     def numbers(self, protocol: str) -> set[int]:
-        """The ports that are wanted or still open, at any address."""
+        """Return the port numbers that are desired or still open, on any address."""
         known: Iterable[tuple[Place, Iterable[int]]] = (*self._wanted.items(), *self._open.items())
         return set().union(*(numbers for place, numbers in known if place[0] == protocol))
 
     async def wait_released(self, port: PublishedPort) -> None:
-        """Returns when no socket that is no longer wanted has the number of `port`."""
+        """Wait until every obsolete socket with the same number as `port` has been closed."""
         number = port.host_port
         while any(
             place[0] == port.protocol and number in sockets and number not in self._wanted.get(place, ())
@@ -119,7 +122,7 @@ class GroupSockets:
             await self._closed_some.wait()
 
     async def run(self) -> None:
-        """Runs until cancelled, which closes all sockets."""
+        """Run until cancelled, and then close all sockets."""
         with select.epoll() as poller:
             try:
                 async with trio.open_nursery() as nursery:
@@ -141,7 +144,7 @@ class GroupSockets:
             wanted = self._wanted
             await self._close_except(wanted, poller)
             closed: list[ClosedPortSet] = []
-            # IPv6 gets the open files that IPv4 leaves.
+            # IPv6 gets the file descriptors that IPv4 leaves over.
             for place in sorted(wanted, key=lambda place: place[1] == ALL_IPV6):
                 closed += await self._open_missing(place, wanted[place], poller)
             self._report(closed, await self._find_taken(closed))
@@ -181,7 +184,7 @@ class GroupSockets:
         return [ClosedPortSet(place, code, frozenset(numbers)) for code, numbers in failed.items()]
 
     def _open_port(self, port: PublishedPort, poller: select.epoll) -> socket.socket:
-        """Raises OSError."""
+        """Open one port's socket, charge it to the file descriptor budget and register it. Raises OSError."""
         self._files.take(1, for_group=True)
         opened = None
         try:
@@ -196,7 +199,11 @@ class GroupSockets:
         return opened
 
     async def _find_taken(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
-        """A port that is in use may be the source port of a connection, to which the kernel's rules do no harm."""
+        """Return the closed ports on which another program really listens.
+
+        A port that is in use may merely be the source port of a connection, which the kernel's forwarding rules do not
+        harm.
+        """
         taken: set[PublishedPort] = set()
         for ports in closed:
             protocol, address = ports.place

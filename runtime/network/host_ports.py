@@ -1,4 +1,4 @@
-"""Reads from /proc at which ports the programs of this machine listen. All functions raise OSError."""
+"""Read from /proc which ports this machine's programs listen on. All functions raise OSError."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _PARSERS = {"tcp": listening_tcp, "udp": listening_udp}
 
 
 def ephemeral_ports(proc: Path = PROC) -> range:
-    """The ports that the kernel gives to sockets that ask for none (ip_local_port_range)."""
+    """Return the kernel's range of ephemeral ports (ip_local_port_range)."""
     first, last = map(int, (proc / "sys/net/ipv4/ip_local_port_range").read_text().split())
     return range(first, last + 1)
 
 
 def ports_listened_on(bind: str, protocol: str, matters: Callable[[int], bool], proc: Path = PROC) -> set[int]:
-    """The ports for which `matters` is true and that cannot be opened on the address `bind`. Blocks."""
+    """Return the ports, among those accepted by `matters`, whose listeners prevent binding them on `bind`. Blocks."""
     ports: set[int] = set()
     for name in (protocol, f"{protocol}6"):
         try:

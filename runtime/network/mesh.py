@@ -1,12 +1,12 @@
 """The routing mesh: a listener on this node for every published port of the cluster.
 
-Listeners follow this node's copy of the State. A port held by another program is reported as a problem and retried
-until it can be opened or is no longer published.
+The listeners follow this node's copy of the cluster state. A port held by another program is reported as a problem, and
+retried until it can be opened or is no longer published.
 
-A single port has a task of its own. Groups of ports share one (`port_groups`).
+Each single port has its own task. Port groups (large port ranges) share one task; see `port_groups`.
 
-A port at all addresses has a second listener for IPv6, at `ALL_IPV6`. That one is opened, retried and reported by
-itself, so that IPv4 works on a machine where IPv6 does not.
+A port published on all addresses has a second listener for IPv6, at `ALL_IPV6`. That listener is opened, retried and
+reported separately, so that IPv4 works on a machine where IPv6 does not.
 """
 
 from __future__ import annotations
@@ -68,8 +68,8 @@ class MeshConfig(Struct, frozen=True, kw_only=True):
 
     Attributes:
         bind_address: the address on which published ports are opened; ``::`` for all of IPv4 and IPv6.
-        max_connections: concurrent connections per port; more of them wait in the kernel's backlog. Also the most
-            connections or UDP clients of a group of ports, which refuses more.
+        max_connections: concurrent connections per port; further connections wait in the kernel's backlog. It also
+            limits the connections or UDP clients of a port group, which refuses any more.
         idle_s: close a connection after this long without data.
         udp_idle_s: a UDP client keeps its backend until it has been silent for this long.
         rebind_first_s, rebind_last_s: the first and longest pause between attempts to open a port.
@@ -91,22 +91,23 @@ class _Listener:
 
 
 class Mesh:
-    """Serves all published ports on this node, and the virtual addresses that its kernel cannot balance.
+    """The userspace proxy for this node's published ports, and for virtual addresses that the kernel cannot balance.
 
     Args:
-        local_overlay: this node's part of the overlay, in which the kernel balances virtual addresses; returns None
-            outside of the overlay.
+        local_overlay: returns this node's part of the overlay network, in which the kernel balances virtual addresses,
+            or None if the node is not in the overlay.
         closed: reports published ports that cannot be opened.
 
     Attributes:
-        has_ipv6: whether ports at all addresses are opened for IPv6, too.
-        problems: the frontends that cannot be opened now, with the error message.
-        taken: the published ports among them that another program holds.
-        taken_for_good: `taken` without ports of groups that the kernel also gives to any program. Some ports of a large
-            range are held so on every node, and must not keep its app from running. Neither must a port at `ALL_IPV6`.
-        open_ports: the single ports that are open now, and the groups that have a socket at the gateway.
-        proxied: the port on the overlay gateway where this proxy serves a virtual address, a published TCP port, or a
-            group that the kernel cannot balance.
+        has_ipv6: whether ports published on all addresses are also opened for IPv6.
+        problems: the frontends that currently cannot be opened, with the error message.
+        taken: the published ports in `problems` that another program holds.
+        taken_for_good: `taken`, excluding ports at `ALL_IPV6` and group ports in the kernel's ephemeral range. Neither
+            may keep an app from running: on every node, some ports of a large range are in use as ephemeral ports.
+        open_ports: the single ports that are open now, and the groups that have a socket on the overlay's gateway
+            address.
+        proxied: the port on the overlay's gateway address at which this proxy serves a virtual address, a published TCP
+            port, or a group that the kernel cannot balance.
     """
 
     def __init__(
@@ -169,12 +170,12 @@ class Mesh:
         await self._taken_changed.wait()
 
     def has_opened(self, port: int, ipv6: bool = False) -> bool:
-        """Whether a TCP port is published at all addresses of this node, and open for IPv4, or else for IPv6."""
+        """Return whether a TCP port is published on all addresses and is open for IPv4 or, with `ipv6`, for IPv6."""
         published = PublishedPort(port, "tcp", ALL_IPV6 if ipv6 and self.has_ipv6 else "")
         return published in self.open_ports or self._groups.sockets.is_open(published)
 
     def own_numbers(self) -> dict[str, set[int]]:
-        """By protocol, the host ports that the mesh has opened, and all host ports of groups."""
+        """Return, by protocol, the host ports that the mesh has opened and all host ports of groups."""
         numbers = {protocol: self._groups.sockets.numbers(protocol) for protocol in ("tcp", "udp")}
         for port in self.open_ports:
             if isinstance(port, PublishedPort):
@@ -255,7 +256,7 @@ class Mesh:
         self._groups.commit()
 
     def _serves_ipv6(self, port: SinglePort, route: Route | None) -> bool:
-        """Whether `port` has a second socket, for all addresses of IPv6."""
+        """Return whether `port` needs a second socket that listens on all IPv6 addresses."""
         is_everywhere = isinstance(port, PublishedPort) and not port.address
         return self.has_ipv6 and is_everywhere and route is not None and not route.exposure.is_ipv4_only
 
@@ -276,7 +277,7 @@ class Mesh:
         return balancer, proxy
 
     def _find_gateway_clashes(self) -> list[Frontend]:
-        """The frontends whose sockets at the gateway have got ports that a group publishes now."""
+        """Return the frontends whose gateway sockets occupy port numbers that a group now publishes."""
         sockets = self._groups.sockets
         return [
             frontend
@@ -291,7 +292,7 @@ class Mesh:
             self._close([frontend] if listener is not None else [])
             return
         is_ipv4_only = route.exposure.is_ipv4_only
-        # Its sockets at floating addresses differ then.
+        # The change affects which floating addresses it must listen on.
         if listener is not None and listener.is_ipv4_only != is_ipv4_only and not self._is_everywhere:
             self._close([frontend])
             listener = None
@@ -305,13 +306,15 @@ class Mesh:
             self._listeners.pop(frontend).scope.cancel()
 
     def _needs_proxy(self, frontend: Frontend, route: Route) -> bool:
-        """Published ports are always opened: the kernel redirects what it can balance before it reaches the socket.
+        """Return whether this node needs a userspace listener for the frontend.
 
-        A daemon that listens on a single address publishes no port at another one, except at a floating address. The
-        listener of a group is its one socket at the gateway, to which the kernel redirects all its ports.
+        Published ports are opened even if the kernel balances them: the kernel redirects what it can before it reaches
+        the socket. But a daemon that binds a single address publishes no port on any other address, except a floating
+        address. The listener of a group is its single gateway socket, to which the kernel redirects all the group's
+        ports.
 
-        A port of the mode `host` stays closed without a replica on this node, so that the kernel refuses clients, and
-        their load balancers notice it.
+        A port in `host` mode stays closed while this node has no replica, so that the kernel refuses clients and
+        external load balancers notice.
         """
         if route.exposure.is_local and not route.backends:
             return False
@@ -396,7 +399,10 @@ class Mesh:
     def _list_floating_tasks(
         self, frontend: SinglePort, listener: _Listener, serve_at: Callable[[str], Awaitable[None]]
     ) -> list[Callable[[], Awaitable[None]]]:
-        """The task that opens a port of all addresses at the floating ones, if the daemon listens at a single one."""
+        """Return the task that also opens this port on floating addresses, if the daemon binds a single address.
+
+        This applies only to ports published on all addresses.
+        """
         if self._is_everywhere or port_address(frontend):
             return []
 
@@ -408,7 +414,10 @@ class Mesh:
         return [partial(self._floating.serve_uncovered, (self._config.bind_address,), serve_if_published)]
 
     def _open_at_gateway(self, frontend: Frontend) -> socket.socket:
-        """A socket at any port of the gateway address, if possible at one that no group publishes. Raises OSError."""
+        """Open a socket on a free port of the gateway address, avoiding ports that a group publishes if possible.
+
+        Raises OSError.
+        """
         if self._overlay is None:
             raise OSError("this node has left the overlay")
         for _ in range(_GATEWAY_ATTEMPTS):
@@ -420,7 +429,7 @@ class Mesh:
 
     @contextmanager
     def _counted(self, frontend: Frontend) -> Iterator[None]:
-        """Counts the sockets of `frontend` as open files. Raises OSError if there is no room for them."""
+        """Charge the sockets of `frontend` to the file descriptor budget. Raises OSError if it is exhausted."""
         port = first_port(frontend)
         count = 2 if isinstance(port, PublishedPort) and _has_gateway_socket(port) else 1
         self._files.take(count)
@@ -469,7 +478,7 @@ class Mesh:
                 self._set_proxied(frontend, None)
 
     def _is_at_gateway(self, frontend: Frontend) -> bool:
-        """Whether the first socket of `frontend` also accepts connections to the gateway address of the overlay."""
+        """Return whether the first socket of `frontend` also accepts connections to the overlay's gateway address."""
         if not isinstance(frontend, PublishedPort):
             return True
         if frontend.address:
@@ -526,7 +535,7 @@ class Mesh:
 
 
 def _has_gateway_socket(frontend: Frontend) -> bool:
-    """Whether the listener of `frontend` may have a socket of its own at the gateway address of the overlay."""
+    """Return whether the listener of `frontend` may have a separate socket on the overlay's gateway address."""
     return not isinstance(frontend, PublishedPort) or frontend.address not in ("", ALL_IPV6)
 
 

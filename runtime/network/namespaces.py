@@ -1,4 +1,4 @@
-"""Sockets in the network namespaces of other processes, and in new ones."""
+"""Open sockets inside the network namespace of another process, or inside a new namespace."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def in_network_of(pid: int, work: Callable[[], T]) -> T:
 
 
 def in_new_network(work: Callable[[], T]) -> T:
-    """Do as `in_network_of` in a new namespace, which lasts as long as the sockets that `work` opens."""
+    """Like `in_network_of`, but in a new namespace, which lasts as long as the sockets that `work` opens."""
 
     def enter() -> T:
         if load_libc().unshare(_CLONE_NEWNET) != 0:

@@ -1,4 +1,4 @@
-"""Dump requests: ask the kernel for all its objects of one kind (netlink(7), NLM_F_DUMP)."""
+"""Send netlink dump requests, which list all kernel objects of one kind (netlink(7), NLM_F_DUMP)."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _MAX_ATTEMPTS = 5
 
 
 def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
-    """Send one request and return the bodies of the answers. Blocks briefly: run it in a thread. Raises OSError.
+    """Send a dump request and return the response bodies. Blocks briefly, so run it in a thread. Raises OSError.
 
-    A dump that was inconsistent because objects changed meanwhile is repeated. After `_MAX_ATTEMPTS` the last one is
+    If objects changed during the dump, making it inconsistent, it is repeated. After `_MAX_ATTEMPTS`, the last dump is
     returned as it is.
     """
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol) as kernel:
@@ -27,7 +27,7 @@ def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
 
 
 def dump_through(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
-    """Do `dump` through an open socket."""
+    """Like `dump`, but over an already open socket."""
     request = message(kind, body, DUMP)
     bodies: list[bytes] = []
     for _ in range(_MAX_ATTEMPTS):
@@ -39,7 +39,7 @@ def dump_through(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
 
 
 def _read_answers(kernel: socket.socket) -> tuple[list[bytes], bool]:
-    """The bodies of one dump, and whether it was interrupted by a change."""
+    """Read the message bodies of one dump, and return them with whether a change interrupted the dump."""
     bodies: list[bytes] = []
     interrupted = False
     while True:

@@ -1,4 +1,4 @@
-"""Encodes and decodes netlink messages and their attributes (netlink(7)). Pure."""
+"""Encode and decode netlink messages and their attributes (netlink(7)). Does no I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ERROR, DONE = 2, 3
 ACKNOWLEDGE, DUMP = 0x4, 0x300
 """Request flags NLM_F_ACK and NLM_F_DUMP."""
 DUMP_INTERRUPTED = 0x10
-"""Flag NLM_F_DUMP_INTR of an answer: objects changed during the dump."""
+"""Flag NLM_F_DUMP_INTR of a response: objects changed during the dump."""
 NESTED = 0x8000
 """NLA_F_NESTED, set in the type of an attribute that contains attributes."""
 _REQUEST = 0x1
@@ -24,7 +24,7 @@ _MAX_ATTRIBUTE_BYTES = 0xFFFF
 
 
 class AttributeTooLong(ValueError):
-    """The length of an attribute has 16 bits."""
+    """The value is too long for a netlink attribute, whose length field has 16 bits."""
 
 
 def message(kind: int, body: bytes, flags: int = 0, number: int = 0) -> bytes:
@@ -44,25 +44,25 @@ def nested(kind: int, *inner: bytes) -> bytes:
 
 
 def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The type and body of each message in `data`; a truncated message is the last one."""
+    """Yield the type and body of each message in `data`, stopping after a truncated message."""
     for kind, _, body in flagged_messages(data):
         yield kind, body
 
 
 def flagged_messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
-    """The type, flags and body of each message."""
+    """Yield the type, flags and body of each message."""
     for (_, kind, flags, _, _), body in _split(data, HEADER):
         yield kind, flags, body
 
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """The type and value of each attribute."""
+    """Yield the type and value of each attribute."""
     for (_, kind), value in _split(data, ATTRIBUTE):
         yield kind, value
 
 
 def error_code(body: bytes) -> int:
-    """The errno in the body of an ERROR message; 0 if it is an acknowledgement."""
+    """Return the errno in the body of an ERROR message, or 0 if it is an acknowledgement."""
     return -int(struct.unpack_from("=i", body)[0])
 
 

@@ -1,4 +1,4 @@
-"""The share of the daemon's open files that published ports may take."""
+"""A budget that limits how many of the daemon's file descriptors the published ports may use."""
 
 from __future__ import annotations
 
@@ -6,20 +6,23 @@ import errno
 import resource
 
 _MIN_RESERVE = 384
-"""Files that stay free for the log, peers, API clients and the engine, whatever is published."""
+"""The minimum number of file descriptors reserved for the log, peers, API clients and the engine."""
 _GROUP_SHARE = 0.8
 
 
 class FileBudget:
-    """Counts the sockets of ports. The limit is read at each use: `prlimit` can raise it for a running daemon."""
+    """Counts the sockets of published ports against the daemon's open-file limit.
+
+    The limit is read on every use, because `prlimit` can raise it for a running daemon.
+    """
 
     def __init__(self) -> None:
         self.used = 0
 
     def take(self, count: int, *, for_group: bool = False) -> None:
-        """Counts `count` more files. Raises OSError (EMFILE) if they exceed the budget.
+        """Charge `count` more file descriptors. Raises OSError (EMFILE) if that would exceed the budget.
 
-        The ports of groups get only a part of it, so that a large range does not close the ports of other apps.
+        Port groups get only part of the budget, so that a large port range cannot keep other apps' ports closed.
         """
         limit = self._limit()
         budget = limit - min(limit // 2, max(_MIN_RESERVE, limit // 4))

@@ -1,4 +1,4 @@
-"""Takes the steps of long work without holding the event loop."""
+"""Run a long computation, written as a generator of steps, without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _SLICE_S = 0.005
 
 
 async def run_paced(steps: Steps[T]) -> T:
-    """The result of `steps`. Other tasks run every 5 ms, so that short work is done without a break."""
+    """Run `steps` to completion and return its result, yielding to other tasks every 5 ms.
+
+    Work that takes less time runs without interruption.
+    """
     with closing(steps):
         deadline_s = time.perf_counter() + _SLICE_S
         while True:

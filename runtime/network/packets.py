@@ -1,4 +1,4 @@
-"""Encodes IP packets for raw sockets. Pure."""
+"""Encode IP packets for raw sockets. Does no I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Asks other machines' kernels whether they run, by ICMP echo (RFC 792, 4443). They answer without a daemon."""
+"""Check whether other machines are up with ICMP echo (RFC 792, 4443), which works without their daemon."""
 
 from __future__ import annotations
 
@@ -19,13 +19,14 @@ _READ_BYTES = 128
 
 
 async def ping(addresses: Collection[str], timeout_s: float, *, ipv6: bool = False, interface: str = "") -> set[str]:
-    """Return those of `addresses` that answer within `timeout_s`. Needs root, and raises OSError.
+    """Return the addresses that reply to a ping within `timeout_s`. Requires root, and raises OSError.
 
     Args:
-        ipv6: whether all addresses are of IPv6; otherwise all are of IPv4.
-        interface: the name of the interface to send through; with "", the routes choose it.
+        ipv6: True if all addresses are IPv6, False if all are IPv4.
+        interface: the name of the interface to send through; with "", the routing table chooses it.
     """
-    # The sender does not tell whose answer it is: a router answers for an anycast address with one of its own.
+    # A reply's source address does not identify the target: a router replies to an anycast address from its own
+    # address.
     by_token, answered = {secrets.token_bytes(_TOKEN_BYTES): address for address in addresses}, set[str]()
     request, reply = _REQUEST_AND_REPLY[ipv6]
     family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
@@ -35,14 +36,14 @@ async def ping(addresses: Collection[str], timeout_s: float, *, ipv6: bool = Fal
         for token, address in by_token.items():
             # For ICMPv6 the kernel replaces the checksum.
             checksum = compute_checksum(_HEADER.pack(request, 0, 0) + token)
-            # An address without a route is one that does not answer.
+            # An address without a route counts as not replying.
             with suppress(OSError):
                 raw.sendto(_HEADER.pack(request, 0, checksum) + token, (address, 0))
         until_s, is_late = trio.current_time() + timeout_s, False
         while not is_late and len(answered) < len(addresses):
             with trio.move_on_at(until_s) as scope:
                 await trio.lowlevel.wait_readable(raw)
-            # Answers count however late this process reads them.
+            # Replies count no matter how late this process reads them.
             is_late = scope.cancelled_caught
             with suppress(BlockingIOError):
                 while True:

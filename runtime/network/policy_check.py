@@ -1,7 +1,7 @@
-"""Networks and network policies for connections through this node's proxies. Pure.
+"""Enforce network isolation and network policies for connections through this node's userspace proxies.
 
-The kernel checks the packets that it forwards (`nft/isolation`, `nft/filter`), but a proxied connection would look to
-it as if it came from the node itself.
+The kernel checks the packets that it forwards (`nft/isolation`, `nft/filter`), but to the kernel a proxied connection
+appears to come from the node itself. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from runtime.network.routes import Backend, Frontend, ServiceAddress
 
 
 class Clients(Struct, frozen=True):
-    """Whom network policies let connect to some containers, as ranges and addresses.
+    """The client IP addresses and ranges that network policies allow to connect to a set of containers.
 
     Attributes:
-        admitted: None for all.
-        refused: exceptions: containers that policies do not let connect to them.
+        admitted: the allowed addresses and ranges; None if all are allowed.
+        refused: exceptions to `admitted`: the addresses of containers whose egress policies forbid the connection.
     """
 
     admitted: frozenset[str] | None = None
@@ -33,7 +33,7 @@ class Clients(Struct, frozen=True):
 
 
 def clients_of(state: State, backends: Sequence[Backend]) -> Clients:
-    """Who may connect to all of `backends`, replicas of one app, through a TCP port of the nodes."""
+    """Return the clients that may connect to all of `backends` (replicas of one app) through a node's TCP port."""
     if not state.network_policies or not backends:
         return Clients()
     policies, addresses = [policy.everywhere for policy in state.network_policies.values()], ContainerAddresses(state)
@@ -89,11 +89,11 @@ def _admitted(
 
 
 def may_connect(state: State, source: Task, target: Task, backend: Backend) -> bool:
-    """Return whether networks, tenants and policies let `source` connect by TCP to `target`, at its `backend`."""
+    """Return whether networks, tenants and policies allow a TCP connection from `source` to `backend` of `target`."""
     own, other = (state.find_isolation(state.resolve_spec(task)) for task in (source, target))
     address = source.status.ip_address
     if own is None:
-        # It has the network of its node, or none at all.
+        # The source uses its node's network, or has no network at all.
         is_connected = state.resolve_spec(source).network_mode == "host"
     else:
         is_connected = not (own.confined or own.internal) if other is None else own.may_connect(other)
@@ -105,7 +105,10 @@ def may_connect(state: State, source: Task, target: Task, backend: Backend) -> b
 
 
 class PolicyCheck:
-    """Checks connections; caches the policies, and the task of each address, until their tables change."""
+    """Checks proxied connections against networks and network policies.
+
+    The policies and the index of tasks by address are cached until their tables change.
+    """
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
@@ -114,7 +117,10 @@ class PolicyCheck:
         self._policies: list[NetworkPolicy] = []
 
     def allows(self, state: State, client: str, backend: Backend, frontend: Frontend) -> bool:
-        """Whether `client` (an IP address) may connect. Processes of this node outside of containers always may."""
+        """Return whether the IP address `client` may connect to `backend`.
+
+        Processes on this node that run outside containers are always allowed.
+        """
         if self._is_this_node(state, client):
             return True
         target = state.tasks.get(backend.task_id)
@@ -143,7 +149,7 @@ class PolicyCheck:
         self._indexed = state
 
     def _may_be_internal(self, state: State, client: str) -> bool:
-        """Return whether `client` may be a container that must reach nothing outside of the cluster."""
+        """Return whether `client` might be a container that is not allowed to reach anything outside the cluster."""
         self._index(state)
         if (source := self._by_address.get(client)) is not None:
             sources = [source]
@@ -155,9 +161,10 @@ class PolicyCheck:
         return any(each is not None and each.internal for each in isolations)
 
     def _share_network(self, state: State, client: str, target: Task | None) -> bool:
-        """Whether `client` may connect to a virtual address that leads to `target`, or to an external endpoint (None).
+        """Return whether network isolation lets `client` reach `target` through a virtual address.
 
-        Only containers of this node connect to it here. An unknown one has just started, and may be in any network.
+        `target` is None for an external endpoint. Only this node's containers connect to a virtual address here. A
+        client with an unknown address is a container that has just started, and may be in any network.
         """
         other = None if target is None else state.find_isolation(state.resolve_spec(target))
         source = next((task for task in state.list_node_tasks(self._node_id) if task.addresses[0] == client), None)
@@ -170,7 +177,7 @@ class PolicyCheck:
         return all(own.may_connect(other) for own in possible)
 
     def _list_starting(self, state: State, client: str) -> list[Task]:
-        """The tasks of this node whose containers may have the unknown address `client`."""
+        """Return this node's starting tasks, any of which might own the still unknown address `client`."""
         node = state.nodes.get(self._node_id)
         subnets = () if node is None else (node.subnet, node.subnet6)
         if not any(subnet and ipaddress.ip_address(client) in parsed_subnet(subnet) for subnet in subnets):
@@ -183,7 +190,10 @@ class PolicyCheck:
 
 
 def _is_link_local(client: str) -> bool:
-    """Return whether `client` may be any container of this node, since their link-local addresses are not known."""
+    """Return whether `client` is a link-local IPv6 address.
+
+    Such a client could be any container on this node, because their link-local addresses are not recorded.
+    """
     return ":" in client and ipaddress.ip_address(client).is_link_local
 
 
@@ -196,7 +206,10 @@ def _is_permitted(
     protocol: str,
     port: int,
 ) -> bool:
-    """`remote` is the container at the other end (None if it is no container) and its address."""
+    """Return whether the policies that select `task` permit traffic in `direction` with `remote`.
+
+    `remote` is the task at the other end (None if it is not a container) and its address.
+    """
     selecting = [policy for policy in policies if policy.closes(direction) and state.selects(policy.selector, task)]
     if not selecting:
         return True
@@ -215,7 +228,7 @@ def _matches_peer(state: State, peer: Peer, task: Task | None, address: str) -> 
 
 
 def _read_block(peer: Peer) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
-    """The peer's range. A range that the kernel's rules leave out, and report, allows nobody here, either."""
+    """Parse a policy peer's IP block. An invalid range allows nobody, as in the kernel's rules, which report it."""
     try:
         return [] if peer.ip_block is None else [parse_range(peer.ip_block)]
     except ValueError:

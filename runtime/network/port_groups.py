@@ -1,4 +1,7 @@
-"""The part of the mesh that serves groups of ports: a balancer and a proxy for each group, and the sockets of all."""
+"""The part of the routing mesh that serves port groups (large port ranges that lead to the same replicas).
+
+Each group has its own balancer and proxy, and one `GroupSockets` manages the sockets of all groups.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ log = structlog.get_logger()
 
 
 class _Served:
-    """A group on this node. `in_kernel`: whether the kernel's rules lead clients to it without its ports' sockets."""
+    """A port group that this node serves.
+
+    `in_kernel` says whether kernel rules redirect its clients, so that it works without its ports' own sockets.
+    """
 
     def __init__(self, balancer: Balancer, proxy: GroupProxy) -> None:
         self.balancer = balancer
@@ -33,14 +39,14 @@ class _Served:
 
 
 class PortGroups:
-    """Opens and closes this node's published ports in groups.
+    """Opens and closes the published ports of this node's port groups.
 
     Args:
         closed: reports published ports that clients cannot reach.
-        set_taken: gets the published ports at which other programs listen.
+        set_taken: called with the published ports on which other programs listen.
 
     Attributes:
-        sockets: those of the published groups.
+        sockets: the sockets of the published groups.
     """
 
     def __init__(
@@ -60,7 +66,7 @@ class PortGroups:
         self.sockets = GroupSockets(bind_address, files, backoff, ready=self._take, report=self._report)
 
     def take_redirected(self, group: PortGroup, gateway: socket.socket) -> None:
-        """Takes one connection or datagram from the socket to which the kernel redirects all ports of `group`."""
+        """Accept one connection or datagram from the socket to which the kernel redirects all ports of `group`."""
         if (served := self._served.get(group)) is not None:
             served.proxy.take(gateway)
 
@@ -73,9 +79,10 @@ class PortGroups:
         in_kernel: bool,
         has_ipv6: bool,
     ) -> None:
-        """Serves `group` by `route` from the next `commit` on. `make` is called if the group is new.
+        """Add or update `group` with `route`; its ports are opened at the next `commit`.
 
-        `has_ipv6`: whether its ports have second sockets, at `ALL_IPV6`.
+        `make` creates the balancer and proxy if the group is new. `has_ipv6` says whether its ports also get IPv6
+        sockets, at `ALL_IPV6`.
         """
         if group not in self._served:
             self._served[group] = _Served(*make())
@@ -88,7 +95,7 @@ class PortGroups:
             served.proxy.end_udp_flows()
 
     def commit(self) -> None:
-        """Opens and closes the ports of the groups that were put or removed."""
+        """Open and close ports to match the groups that were added or removed."""
         self._published = {}
         for group, served in self._served.items():
             if isinstance(group.first, PublishedPort):
@@ -98,21 +105,24 @@ class PortGroups:
         self.sockets.want({place: _numbers(groups) for place, groups in self._published.items()})
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Keep the groups' sockets open and serve them, until cancelled."""
         try:
             await self.sockets.run()
         finally:
             self._report([], frozenset())
 
     def _take(self, port: PublishedPort, ready: socket.socket) -> None:
-        """A port that belongs to no group is about to be closed."""
+        """Pass a ready socket to its group's proxy. A port in no group is ignored, since it is about to be closed."""
         for served in self._published.get((port.protocol, port.address), ()):
             if port.host_port in served.proxy.group.numbers:
                 served.proxy.take(ready, port.host_port)
                 return
 
     def _report(self, closed: list[ClosedPortSet], taken: frozenset[PublishedPort]) -> None:
-        """A port without a socket is no problem if the kernel redirects it, unless another program has it."""
+        """Log and report the ports that could not be opened.
+
+        A port without a socket is not a problem if the kernel redirects it, unless another program listens on it.
+        """
         for ports in closed:
             if ports not in self._last_report[0]:
                 first = PublishedPort(min(ports.numbers), *ports.place)

@@ -1,7 +1,8 @@
-"""Finds the frontends of a service, and the container port that serves each one. Pure.
+"""Compute a service's frontends (the ports that clients connect to) and the container port behind each.
 
-The layout depends on specs alone, so it outlasts changes of replicas. Many ports that lead to the same replicas, such
-as a range, become one `PortGroup`: all later work is then done once for the group, not once for each port.
+The layout depends only on specs, so it stays valid when replicas change. Many ports that lead to the same replicas,
+such as a range, are merged into one `PortGroup`, so that all later work is done once per group instead of once per
+port. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -19,22 +20,24 @@ from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, Singl
 from runtime.supervision.containment import contain
 
 MIN_GROUP_PORTS = 32
-"""Fewer ports stay single frontends, each of which has its own round of backends."""
+"""The minimum size of a port group. Fewer ports remain single frontends, each balanced separately."""
 
 Variant = tuple[App, AppSpec]
-"""An app with one of the different lists of ports that its revisions have."""
+"""An app paired with a spec that represents one of the distinct port lists among the app's revisions."""
 _Key = tuple[bool, str, str, int]
-"""Whether a port is virtual, its address, its protocol and its number."""
+"""The key of a frontend port: whether it is virtual, its address, its protocol and its number."""
 _Shifts = tuple[int | None, ...]
-"""For each variant, the container port minus the port of the frontend; None if the variant does not serve it."""
+"""For each variant, the offset from the frontend's port to the container port; None if the variant does not serve
+it.
+"""
 
 
 class Exposure(Struct, frozen=True):
-    """How the nodes publish a port.
+    """Options for how the nodes publish a port.
 
     Attributes:
-        is_local: whether each node leads it only to its own replicas, as the mode `host` asks.
-        is_ipv4_only: whether it stays closed for IPv6, although it is published at all addresses.
+        is_local: whether each node forwards the port only to its own replicas, as in `host` mode.
+        is_ipv4_only: whether the port stays closed for IPv6, although it is published on all addresses.
     """
 
     is_local: bool = False
@@ -42,16 +45,16 @@ class Exposure(Struct, frozen=True):
 
 
 _Lead = tuple[_Shifts, ServicePort | None, Exposure]
-"""Where a port leads; see `LaidOutPort`."""
+"""The destination of a port; see `LaidOutPort`."""
 _USUAL = Exposure()
 
 
 class LaidOutPort(Struct, frozen=True):
-    """A frontend and where it leads.
+    """A frontend together with the ports that it forwards to.
 
     Attributes:
         targets: for each variant, the container port that serves the frontend's first port, or None.
-        external: the port of the service by which the frontend also leads to external endpoints.
+        external: the service port through which the frontend also forwards to external endpoints, if any.
     """
 
     frontend: Frontend
@@ -61,7 +64,7 @@ class LaidOutPort(Struct, frozen=True):
 
 
 class _Targets:
-    """The container ports of one variant, by the ports that lead to them."""
+    """An index of one variant's container ports, by the service ports and published ports that forward to them."""
 
     def __init__(self, app: App, spec: AppSpec) -> None:
         self.app = app
@@ -84,7 +87,11 @@ class _Targets:
             yield from self._read_outdated(app.ports_in(service.name, app.spec))
 
     def _read_outdated(self, present: Sequence[Port]) -> Steps[None]:
-        """A deployment may add a port of the service. It then leads where the app's present spec says."""
+        """Index the ports of an outdated revision.
+
+        If a deployment has added a service port, that port forwards to the container port given in the app's current
+        spec, provided that this revision exposes it.
+        """
         exposed: set[tuple[int, str]] = set()
         for piece in split_work(self._spec.ports):
             for port in piece:
@@ -100,22 +107,26 @@ class _Targets:
             yield
 
     def find_published(self, port: Port, published: PublishedPort) -> int | None:
-        """An outdated replica may publish the port at another address, or with another address from another port."""
+        """Return this variant's container port for a published port, or None.
+
+        An outdated replica may publish the same host port on another address, or map that host port to a different
+        container port for each address.
+        """
         if self._spec is self.app.spec:
             return port.container_port
         return self._published.get(published) or self._by_host_port.get((published.host_port, published.protocol))
 
     def find_target(self, port: ServicePort) -> int | None:
-        """A port of the service may name a port that not all apps have."""
+        """Return this variant's container port for a service port, or None if it lacks the named target port."""
         target = port.target
         return target if isinstance(target, int) else self._named.get((target, port.protocol))
 
 
 def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOutPort]]:
-    """All frontends of `service`. `variants` must include each of its apps with that app's present spec.
+    """Return all frontends of `service`. `variants` must include each of its apps with that app's current spec.
 
-    A port published by an app leads to the replicas of that app. The virtual address and the ports published by the
-    service itself lead to the replicas of all its apps and to its external endpoints.
+    A port published by an app forwards to that app's replicas. The virtual address and the ports published by the
+    service itself forward to the replicas of all its apps and to its external endpoints.
     """
     targets = [_Targets(*variant) for variant in variants]
     for each in targets:
@@ -148,7 +159,11 @@ def _add_app_port(
 
 
 def _may_open(app: App, published: PublishedPort) -> bool:
-    """A stored spec may have an address that requests are refused for. Its port stays closed, and that is reported."""
+    """Return whether the port's host address is valid.
+
+    A stored spec may have an address that API validation now rejects. Such a port stays closed, and the error is
+    reported.
+    """
     try:
         check_host_address(published.address)
     except ValueError as error:

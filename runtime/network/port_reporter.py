@@ -1,4 +1,4 @@
-"""Reports the host ports that other programs hold on this node, so that the scheduler can avoid them.
+"""Report the host ports that other programs hold on this node, so that the scheduler can avoid them.
 
 A published port that cannot be opened is reported at once (`Mesh.taken_for_good`). Ports that no app publishes yet are
 found by a periodic scan of /proc/net, so that an app publishing one of them later is placed elsewhere.
@@ -28,14 +28,14 @@ log = structlog.get_logger()
 
 SCAN_INTERVAL_S = 10.0
 MAX_PORTS = 256
-"""The most ports in one report: every node stores it."""
+"""The maximum number of ports in one report, which is limited because every node stores it."""
 
 
 def ports_in_use(bind: str, proc: Path = PROC) -> frozenset[PublishedPort]:
-    """The ports that cannot be opened on the address `bind`, including those held by this daemon.
+    """Return the ports that are in use on the address `bind`, including those held by this daemon.
 
-    The kernel's ephemeral ports (ip_local_port_range) are left out: they come and go, and a collision shows when the
-    port is opened. Raises OSError.
+    The kernel's ephemeral ports (ip_local_port_range) are omitted: they are short-lived, and a collision is detected
+    when the port is opened. Raises OSError.
     """
     ephemeral = ephemeral_ports(proc)
     return frozenset(
@@ -46,7 +46,7 @@ def ports_in_use(bind: str, proc: Path = PROC) -> frozenset[PublishedPort]:
 
 
 class PortReporter:
-    """Reports this node's ports to the cluster.
+    """Scans for host ports held by other programs, and reports them to the cluster.
 
     Attributes:
         foreign_ports: the ports held by other programs, as of the last scan.
@@ -85,7 +85,7 @@ class PortReporter:
         await self._reporter.run()
 
     async def refresh(self) -> None:
-        """Scan now, and return when the cluster knows the result."""
+        """Scan now, and wait until the result has been committed to the cluster state."""
         await self._rescan()
         await insist(self._proposer, self._make_report(taken=self._taken()))
 
@@ -98,7 +98,7 @@ class PortReporter:
         return self._report
 
     async def _changed(self) -> None:
-        """Return when the mesh finds another port taken, or after the next scan."""
+        """Wait until the mesh's set of occupied ports changes, or until the next periodic scan has finished."""
         with trio.move_on_after(self._scan_interval_s):
             await self._mesh.taken_changed()
             return

@@ -1,4 +1,4 @@
-"""Finds ports in use on this machine in the text of /proc/net/{tcp,udp}{,6}. Pure.
+"""Parse the text of /proc/net/{tcp,udp}{,6} to find the ports in use on this machine. Does no I/O.
 
 Layout: linux/Documentation/networking/proc_net_tcp.rst. Those files list listening TCP sockets before all others, so
 parsing stops at the first socket in another state.
@@ -22,9 +22,10 @@ def _any(port: int) -> bool:
 
 
 def listening_tcp(lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _any) -> Iterator[PublishedPort]:
-    """The listening ports that conflict with binding to `bind`. `lines` are those of tcp or tcp6 without the header.
+    """Yield the listening TCP ports that conflict with binding to `bind`.
 
-    Only ports for which `matters` is true are returned. That saves most of the work for the others.
+    `lines` are the lines of /proc/net/tcp or tcp6, without the header. Ports for which `matters` is false are skipped,
+    which saves most of the work for them.
     """
     for line in lines:
         _, local, _, state, *_ = line.split()
@@ -35,7 +36,7 @@ def listening_tcp(lines: Iterable[str], bind: str, matters: Callable[[int], bool
 
 
 def listening_udp(lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _any) -> Iterator[PublishedPort]:
-    """The same for udp or udp6."""
+    """Like `listening_tcp`, but for the lines of /proc/net/udp or udp6."""
     for line in lines:
         _, local, _, state, *_ = line.split()
         if state == _UNCONNECTED and matters(int(local[-4:], 16)):
@@ -45,7 +46,7 @@ def listening_udp(lines: Iterable[str], bind: str, matters: Callable[[int], bool
 def list_listeners(
     lines: Iterable[str], protocol: str
 ) -> Iterator[tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int, int]]:
-    """Yield address, port and inode of each socket that waits for clients. `lines` may be those of several files."""
+    """Yield the address, port and inode of each listening socket. `lines` may come from several files."""
     for line in lines:
         _, local, _, state, _, _, _, _, _, inode, *_ = line.split()
         if state == (_LISTEN if protocol == "tcp" else _UNCONNECTED):
@@ -54,7 +55,10 @@ def list_listeners(
 
 
 def _conflicts(local: str, bind: str, protocol: str) -> Iterator[PublishedPort]:
-    """A socket bound to one address leaves its port free on the others, but not on the wildcard address."""
+    """Yield the socket's port if its local address conflicts with binding to `bind`.
+
+    A socket bound to one address leaves its port free on other addresses, but not on the wildcard address.
+    """
     address, port = local.split(":")
     wanted, occupied = ipaddress.ip_address(bind), _address(address)
     if wanted == _ALL:

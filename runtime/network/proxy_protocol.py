@@ -1,6 +1,6 @@
-"""The header of the PROXY protocol, version 2, which names the original client (haproxy.org, proxy-protocol.txt §2.2).
+"""Encode the PROXY protocol v2 header, which passes the original client's address to a backend.
 
-Pure.
+Source: haproxy.org, proxy-protocol.txt §2.2.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ _STREAM_V4, _STREAM_V6 = 0x11, 0x21
 
 
 def header(client: tuple[str, int], server: tuple[str, int]) -> bytes:
-    """The bytes to send before the first byte of a TCP connection: the address the client connects from and to."""
+    """Return the header to send at the start of a TCP connection, with the client's source and target addresses."""
     source, target = ipaddress.ip_address(client[0].split("%")[0]), ipaddress.ip_address(server[0].split("%")[0])
     if source.version != target.version:
         source, target = _as_v6(source), _as_v6(target)

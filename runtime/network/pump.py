@@ -1,4 +1,4 @@
-"""Copies bytes in both directions between two streams.
+"""Copy bytes in both directions between two streams.
 
 A half-close is passed on. At most one chunk per direction is buffered, so a slow reader slows its sender down.
 """
@@ -22,7 +22,7 @@ class ByteStream(Protocol):
 
 
 class SocketBytes:
-    """A trio socket stream as a ByteStream."""
+    """An adapter that presents a trio socket stream as a `ByteStream`."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream

@@ -1,4 +1,8 @@
-"""The routes of all services, updated incrementally as the State changes. Pure."""
+"""The load balancer's routes for all services, updated incrementally as the cluster state changes.
+
+A route lists the backends of one frontend (a published port or a port of a virtual IP address). This module does no
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +29,12 @@ _INPUT_TABLES = (
 
 
 def select_inputs(state: State) -> dict[str, object]:
-    """Return the tables from which routes and packet rules follow, by name."""
+    """Return the state tables that routes and packet rules are derived from, by name."""
     return state.select(*_INPUT_TABLES)
 
 
 class RouteTable:
-    """Maps each frontend to its route in `routes`, as the node `node_id` serves it."""
+    """The route of each frontend as served by the node `node_id`, in `routes`."""
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
@@ -41,7 +45,7 @@ class RouteTable:
         self._services = Units("service")
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
-        """Take all steps of `update_in_steps` at once."""
+        """Run `update_in_steps` to completion."""
         return run_steps(self.update_in_steps(state, touched_apps))
 
     def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[Frontend]]:
@@ -83,7 +87,7 @@ class RouteTable:
 
 
 def list_affected_services(before: State, state: State, touched_apps: Iterable[str]) -> set[str]:
-    """The names of the services whose routes may differ. `touched_apps` are the apps written to since `before`."""
+    """Return the names of services whose routes may have changed. `touched_apps` were written since `before`."""
     if has_other_holders(before, state) or _get_basis(before) != _get_basis(state):
         return {*before.services, *state.services}
     names = set(state.services.diff(before.services))
@@ -93,18 +97,18 @@ def list_affected_services(before: State, state: State, touched_apps: Iterable[s
 
 
 def _get_basis(state: State) -> tuple[int, tuple[str, ...]]:
-    """The feature level and the ranges of the overlay, on which all routes depend."""
+    """Return the feature level and the overlay's address ranges, on which all routes depend."""
     return state.feature_level, () if state.cluster is None else state.cluster.network.ranges
 
 
 def list_deployed_apps(before: State, state: State) -> list[str]:
-    """Return the apps of the deployments that were written, whose steps decide how requests are split."""
+    """Return the apps whose deployments have changed. A deployment's steps determine how traffic is split."""
     deployments = map(state.deployments.get, state.deployments.diff(before.deployments))
     return [deployment.app for deployment in deployments if deployment is not None]
 
 
 def has_other_holders(before: State, state: State) -> bool:
-    """Return whether the nodes whose replicas can answer differ."""
+    """Return whether the set of nodes whose replicas can receive traffic has changed."""
     return any(_holds_tasks(before, key) != _holds_tasks(state, key) for key in state.nodes.diff(before.nodes))
 
 

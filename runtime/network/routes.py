@@ -1,4 +1,7 @@
-"""The backends behind frontends (published ports and virtual service addresses). Pure."""
+"""Compute a service's load balancer routes: the backends and weights behind each frontend. Does no I/O.
+
+A frontend is a published port or a port of the service's virtual IP address.
+"""
 
 from __future__ import annotations
 
@@ -62,10 +65,10 @@ class Route(Struct, frozen=True):
 
 
 def restrict_to_node(route: Route, node_id: str) -> Route:
-    """The route as `node_id` serves it: with only that node's replicas, if the port has the mode `host`.
+    """Return the route as served by `node_id`: for a port in `host` mode, only that node's own replicas remain.
 
-    A proxy would hide the client's address from them, so the policy is then the nearest one that the kernel supports.
-    Only the PROXY protocol stays, which passes the address on by itself.
+    A userspace proxy would hide the client's address from those replicas, so the balancing policy is replaced by the
+    closest one that the kernel supports. Only the PROXY protocol is kept, because it passes the address on by itself.
     """
     if not route.exposure.is_local:
         return route
@@ -80,7 +83,7 @@ def restrict_to_node(route: Route, node_id: str) -> Route:
 
 
 def backend_of(task: Task, container_port: int) -> Backend | None:
-    """The address of `task` on its own node; None while the task has no address."""
+    """Return the `Backend` for a container port of `task`, or None while the task has no address."""
     status = task.status
     if task.node_id is None or status.ip_address is None:
         return None
@@ -100,20 +103,20 @@ def balancing_policy(service: Service) -> BalancingPolicy:
 
 
 def shift_backend(state: State, backend: Backend, offset: int) -> Backend | None:
-    """`backend` at the container port that is higher by `offset`; None if its replica is gone."""
+    """Return `backend` with its container port increased by `offset`, or None if its replica is gone."""
     task = state.tasks.get(backend.task_id)
     return None if task is None else backend_of(task, backend.container_port + offset)
 
 
 class ServiceRouter:
-    """Computes the routes of one service, and keeps the layout of its ports while their specs stay the same."""
+    """Computes the routes of one service, caching its port layout for as long as the specs are unchanged."""
 
     def __init__(self) -> None:
         self._inputs: object = None
         self._layout: list[LaidOutPort] = []
 
     def route(self, state: State, service: Service) -> Steps[dict[Frontend, Route]]:
-        """The routes of all frontends of `service`, including those without a backend.
+        """Return the routes of all frontends of `service`, including frontends without a backend.
 
         Each replica is looked up in the spec of its own revision, because an outdated one may serve a frontend from
         another container port.
@@ -140,12 +143,12 @@ class ServiceRouter:
 
 
 def service_routes(state: State, service: Service) -> dict[Frontend, Route]:
-    """The result of `ServiceRouter.route`, computed at once."""
+    """Run `ServiceRouter.route` to completion and return its result."""
     return run_steps(ServiceRouter().route(state, service))
 
 
 def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple[list[Variant], list[tuple[Task, int]]]:
-    """The different lists of ports in `apps`, and the tasks that take traffic, each with the index of its list."""
+    """Return the distinct port lists of `apps`, and the tasks that take traffic, each with its list's index."""
     variants: list[Variant] = []
     replicas: list[tuple[Task, int]] = []
     for app in apps:
@@ -166,7 +169,10 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
 
 
 def _weigh_per_node(state: State, service: Service, tasks: Sequence[Task]) -> list[int]:
-    """Return the weights among each node's own replicas, so that a node with only a rejected revision still serves."""
+    """Compute weights separately among each node's own replicas.
+
+    That way a node that has only replicas of a rejected revision still serves traffic.
+    """
     by_node: dict[str | None, list[Task]] = {}
     for task in tasks:
         by_node.setdefault(task.node_id, []).append(task)

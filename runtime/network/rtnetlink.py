@@ -1,6 +1,6 @@
-"""The fixed headers and constants of rtnetlink messages about links, addresses, routes and neighbours (rtnetlink(7)).
+"""The fixed headers and constants of rtnetlink messages for links, addresses, routes and neighbours.
 
-Pure.
+Source: rtnetlink(7).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lets the kernel hold enough unsent data to keep a link full while the event loop is busy."""
+"""Enlarge a TCP socket's limit on unsent data, so that the link stays full while the event loop is busy."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ import socket
 import trio
 
 UNSENT_BYTES = 256 * 1024
-"""20 ms at 100 Mbit/s. trio's limit is 16 KiB, which such a link sends in about a millisecond."""
+"""Enough for 20 ms at 100 Mbit/s. trio's default is 16 KiB, which such a link sends in about a millisecond."""
 _TCP_NOTSENT_LOWAT = 25
-"""Linux's number, since some builds of Python lack the name."""
+"""The option's number on Linux, since some builds of Python lack the constant."""
 
 
 def widen_send_queue(connection: trio.socket.SocketType) -> None:

@@ -1,4 +1,4 @@
-"""The proxy of one TCP frontend: accepts connections, picks a backend and copies the bytes."""
+"""The userspace TCP proxy for one published or virtual port: accept, pick a backend, and copy the bytes."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from runtime.supervision.problems import note_problem
 log = structlog.get_logger()
 
 Allows = Callable[[str, Backend], bool]
-"""Whether network policies let a client (its IP address) reach a backend."""
+"""A predicate for whether network policies let a client (given by IP address) reach a backend."""
 Aim = Callable[[Backend], Backend | None]
-"""Turns a backend of a group's first port into the backend of one of its other ports; None if it is gone."""
+"""Maps the backend for a port group's first port to the backend for another of its ports, or None if it is gone."""
 
 IP_FREEBIND = 15
-"""Lets a socket, also one of IPv6, bind to an address that no interface has."""
+"""The socket option that allows binding to an address that no interface has. It also works for IPv6."""
 _BACKLOG = 512
 _ORIGINAL_TARGET = 80
 """SO_ORIGINAL_DST (linux/netfilter_ipv4.h)."""
@@ -36,9 +36,9 @@ _ACCEPT_PAUSE_S = 0.1
 
 
 async def listen_tcp(address: str, port: int) -> list[trio.SocketListener]:
-    """Listen on `address`; ``::`` is IPv6 only. Raises OSError if the port is in use.
+    """Listen on `address`; ``::`` means IPv6 only. Raises OSError if the port is in use.
 
-    This machine may get a single address later, such as one that moves between machines.
+    A specific address need not exist on this machine yet. It may be assigned later, as with a floating IP address.
     """
     if ipaddress.ip_address(address).is_unspecified:
         return await trio.open_tcp_listeners(port, host=address, backlog=_BACKLOG)
@@ -55,14 +55,14 @@ async def listen_tcp(address: str, port: int) -> list[trio.SocketListener]:
 
 
 def original_target(connection: socket.socket | trio.socket.SocketType) -> tuple[str, int]:
-    """The IPv4 address and the port that the client connected to, before the kernel redirected it. Raises OSError."""
+    """Return the IPv4 address and port that the client dialed before the kernel redirected it. Raises OSError."""
     original = connection.getsockopt(socket.IPPROTO_IP, _ORIGINAL_TARGET, _INTERNET_ADDRESS.size)
     port, address = _INTERNET_ADDRESS.unpack(original)
     return socket.inet_ntoa(address), port
 
 
 class TcpPort:
-    """Accepts connections for one port. `aim` is for ports of groups."""
+    """The TCP proxy of one port. `aim` adjusts the backend if the port belongs to a port group."""
 
     def __init__(
         self,
@@ -90,7 +90,10 @@ class TcpPort:
         return self._connections
 
     async def serve(self, listener: trio.SocketListener, nursery: trio.Nursery) -> None:
-        """Accept until cancelled, then close `listener`. Open connections go on in `nursery` (connection draining)."""
+        """Accept connections until cancelled, and then close `listener`.
+
+        Open connections continue in `nursery` (connection draining).
+        """
         async with listener:
             while True:
                 token = object()
@@ -149,7 +152,7 @@ class TcpPort:
                 return
 
     def _requested_address(self, stream: trio.SocketStream) -> tuple[str, int]:
-        """The address that the client connected to, before the kernel redirected it here. Raises OSError."""
+        """Return the address that the client dialed before the kernel redirected it here. Raises OSError."""
         if isinstance(self._frontend, ServiceAddress):
             return self._frontend.virtual_ip, self._frontend.port
         try:

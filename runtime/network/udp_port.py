@@ -1,4 +1,7 @@
-"""The proxy of one UDP frontend. A client keeps its backend until that leaves, or the client falls silent."""
+"""The userspace UDP proxy for one published or virtual port.
+
+A client keeps its backend until that backend leaves the route or the client goes idle.
+"""
 
 from __future__ import annotations
 
@@ -21,18 +24,18 @@ log = structlog.get_logger()
 
 MAX_CLIENTS = 1024
 MAX_QUEUED_DATAGRAMS = 64
-"""Per client, while its backend is being dialled; further datagrams are dropped."""
+"""The queue limit per client, e.g. while its backend is being dialed. Further datagrams are dropped."""
 _RECEIVE_PAUSE_S = 0.01
 _Flow = tuple[tuple[str, int], reply_source.Ancillary]
-"""A client's address, and the address of this node that it has asked."""
+"""The key of a flow: the client's address, and the local address that the client sent to."""
 
 
 class UdpClient:
-    """The datagrams of one client of a shared socket, as `datagrams.Datagrams`.
+    """One client of a shared UDP socket, presented as a `datagrams.Datagrams` flow.
 
     Attributes:
-        is_served: whether the client's backend is still in the route. If not, the flow to it ends.
-        held: the datagram that ended a flow. The next flow begins with it.
+        is_served: returns whether the client's backend is still in the route. If not, the flow to it ends.
+        held: the datagram that arrived as a flow ended. It becomes the first datagram of the next flow.
     """
 
     def __init__(self, address: tuple[str, int], send: Callable[[bytes], Awaitable[object]]) -> None:
@@ -111,7 +114,7 @@ class UdpPort:
             del self._clients[flow]
 
     async def forward(self, client: UdpClient) -> None:
-        """Serve one client until it is silent. It gets another backend when its own leaves the route."""
+        """Forward one client's datagrams until it goes idle, switching backends if its backend leaves the route."""
         with contained(f"port {self._frontend}"):
             while await self._proxy(client):
                 await trio.lowlevel.checkpoint()

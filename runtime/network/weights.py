@@ -1,4 +1,7 @@
-"""How a service's connections are divided among its backends. Pure."""
+"""Compute the load balancing weights of a service's backends, including traffic splits during deployments.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +18,10 @@ from consensus.store.state import State
 
 
 def weights_of(state: State, service: Service, tasks: Sequence[Task], external_count: int) -> tuple[int, ...]:
-    """The smallest integer weights of `tasks`, followed by those of the service's external endpoints, if it has any.
+    """Return the smallest integer weights for `tasks`, followed by those for the service's external endpoints.
 
-    An app's share is its configured weight, or its number of tasks. During a deployment that splits traffic, the app's
-    share is divided among revisions as the deployment says. A rejected revision's share never grows.
+    An app's share is its configured weight, or else its number of tasks. During a deployment that splits traffic, the
+    app's share is divided among its revisions as the deployment specifies. A rejected revision's share never grows.
     """
     weighted = service.load_balancing_strategy != Strategy.ROUND_ROBIN
     external = [endpoint.weight if weighted else 1 for endpoint in service.endpoints] if external_count else []
@@ -33,7 +36,7 @@ def weights_of(state: State, service: Service, tasks: Sequence[Task], external_c
 
 
 def _divide_requests(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]:
-    """Return the share of one app's requests by task ID."""
+    """Return each task's share of its app's requests, by task id."""
     app = state.apps.get(tasks[0].app)
     deployment = None if app is None else state.find_deployment(app)
     if app is None or deployment is None:
@@ -42,7 +45,8 @@ def _divide_requests(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]
     losers = _map_losing_variants(state, deployment, set(counts))
     shares = _withdraw(_split(wanted, counts), losers, counts)
     if deployment.status is DeploymentStatus.ROLLING_BACK:
-        # Present counts would raise the limits when a rejected replica becomes ready, or another replica stops.
+        # Using the current counts would raise the limits when a rejected replica becomes ready, or another replica
+        # stops.
         then = Counter({each.revision: each.replicas for each in deployment.serving_at_rollback}) or counts
         before = _withdraw(_split(wanted, then), losers, then)
         rejected = {*deployment.new_revisions, *losers} - {app.revision}
@@ -51,7 +55,7 @@ def _divide_requests(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]
 
 
 def _map_losing_variants(state: State, deployment: Deployment, revisions: set[int]) -> dict[int, Fraction]:
-    """Return those of `revisions` that have lost an A/B test, each with the share that it had in the test."""
+    """Return the revisions that lost an A/B test, each with the traffic share that it had in the test."""
     if not isinstance(strategy := deployment.strategy, ABTesting):
         return {}
     # Of variants with the same image, the smallest percentage counts.
@@ -84,7 +88,7 @@ def _withdraw(shares: dict[int, Fraction], limits: Mapping[int, Fraction], count
 
 
 def _split(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> dict[int, Fraction]:
-    """Each revision's share of the app's requests; the shares add up to 1. `revisions` counts the serving tasks."""
+    """Return each revision's share of the app's requests, summing to 1. `revisions` counts the serving tasks."""
     total = sum(revisions.values())
     even = {revision: Fraction(count, total) for revision, count in revisions.items()}
     if not wanted or len(revisions) == 1:
@@ -104,7 +108,7 @@ def _split(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> 
 
 
 def _smallest_integers(ratios: Sequence[Fraction]) -> tuple[int, ...]:
-    """The smallest integers in the same proportions."""
+    """Scale the ratios to the smallest integers with the same proportions."""
     scale = math.lcm(*(ratio.denominator for ratio in ratios))
     numbers = [int(ratio * scale) for ratio in ratios]
     factor = math.gcd(*numbers) or 1

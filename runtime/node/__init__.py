@@ -1,11 +1,11 @@
-"""Measures this node, and reports its state to the cluster.
+"""Monitors this node's machine, and reports its state to the cluster.
 
-vitals       samples CPU, memory and disk use every few seconds, for gossip and a short history; `node_vitals`: a sample
+vitals       samples CPU, memory and disk usage for gossip and a short history; `node_vitals`: one sample
 disks        detects full disks
-oom_kills    detects processes that were killed because the node, or all containers together, lacked memory
+oom_kills    detects processes killed because the node, or all containers together, ran out of memory
 devices      finds GPUs and other devices in CDI files
-time_service whether a time service sets this machine's clock
+time_service checks whether a time service synchronises this machine's clock
 conditions   the node's current problems, such as a full disk or an unavailable engine
-former_nodes removes the containers that earlier nodes of this machine have left
+former_nodes removes the containers left by earlier nodes on this machine
 reporter     keeps the cluster's record of this node up to date
 """

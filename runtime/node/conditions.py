@@ -1,4 +1,4 @@
-"""The node's current problems, which are reported to the cluster when they change."""
+"""Node conditions: current problems such as a full disk, which are reported to the cluster when they change."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class NodeConditions:
         self._changed = trio.Event()
 
     def set(self, kind: ConditionKind, message: str, *, domains: Mapping[str, str] = {}) -> None:
-        """Note that the condition holds. The arguments are the fields of `NodeCondition`."""
+        """Set a condition. The arguments are the fields of `NodeCondition`."""
         condition = NodeCondition(kind=kind, message=message, domains=dict(domains))
         if self._conditions.get(kind) != condition:
             if kind not in self._conditions:
@@ -50,23 +50,23 @@ class NodeConditions:
         changed.set()
 
     async def changed(self) -> None:
-        """Return at the next change."""
+        """Wait for the next change."""
         await self._changed.wait()
 
     async def until(self, kind: ConditionKind) -> None:
-        """Return once the condition holds."""
+        """Wait until the condition is set."""
         while not self.has(kind):
             await self.changed()
 
     def all(self) -> tuple[NodeCondition, ...]:
-        """All conditions, in the order of `ConditionKind`. They have no times: the cluster sets those."""
+        """Return all conditions in `ConditionKind` order. They have no timestamps, because the cluster adds those."""
         return tuple(self._conditions[kind] for kind in ConditionKind if kind in self._conditions)
 
 
 def condition_reporter(
     node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, conditions: NodeConditions
 ) -> NodeReporter:
-    """Reports changes of `conditions` to the cluster."""
+    """Build the reporter that sends changes of `conditions` to the cluster."""
 
     def due(node: Node) -> ReportConditions | None:
         # A report with a kind that some nodes do not know yet would be refused as a whole.
@@ -80,7 +80,7 @@ def condition_reporter(
         return None if current == reported else ReportConditions(node_id, boot_id=boot_id, conditions=current)
 
     async def changed() -> None:
-        # A higher feature level is a change, too, if a condition waits for it.
+        # Poll while the feature level can still rise, because a higher level may allow a condition to be reported.
         with trio.move_on_after(_LEVEL_CHECK_S if fsm.state.feature_level < LEVEL else math.inf):
             await conditions.changed()
 

@@ -1,4 +1,4 @@
-"""Finds this node's GPUs and other devices in the files of the Container Device Interface, and reports them.
+"""Finds this node's GPUs and other devices in Container Device Interface (CDI) files, and reports them.
 
 Source: the specification of CDI, version 0.8. Only the names and the device files are read; the engine does the rest.
 """
@@ -53,7 +53,10 @@ class _Spec(Struct, rename="camel"):
 
 
 def read_devices(folders: Iterable[str]) -> tuple[dict[str, frozenset[str]], list[str]]:
-    """Return the device files of each name, and why some files were left out. Later folders win, as in the engine."""
+    """Return the device files of each CDI device name, and the errors of the CDI files that were skipped.
+
+    Later folders take precedence, as in the engine.
+    """
     found, problems = dict[str, frozenset[str]](), list[str]()
     for folder in folders:
         for path in sorted((*Path(folder).glob("*.json"), *Path(folder).glob("*.yaml"))):
@@ -81,7 +84,10 @@ def _parse(path: Path) -> dict[str, frozenset[str]]:
 
 
 def make_offer(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
-    """Return the units of each name. A name stands for the devices of its kind whose device files it includes."""
+    """Map each CDI device name to the allocatable units that it covers.
+
+    A name covers the devices of its kind whose device files it includes.
+    """
     offer = {}
     names = sorted(files, key=lambda name: (name.endswith(f"={ALL}"), len(files[name]), len(name), name))
     units_by_kind: dict[str, list[str]] = {}
@@ -99,7 +105,7 @@ class DeviceWatch:
     """Keeps the cluster's record of this node's devices up to date.
 
     Args:
-        local: whether the engine runs on this machine. The files of another one cannot be read.
+        local: whether the engine runs on this machine. A remote engine's CDI files cannot be read.
     """
 
     def __init__(
@@ -138,7 +144,7 @@ class DeviceWatch:
             return
         files, problems = await trio.to_thread.run_sync(read_devices, info.cdi_folders or DEFAULT_FOLDERS)
         if not info.cdi_folders:
-            # Docker has a driver of its own for these.
+            # Even without CDI support, Docker has its own driver for NVIDIA GPUs.
             files = {name: each for name, each in files.items() if name.startswith(f"{NVIDIA}/gpu=")}
         for problem in set(problems).difference(self._problems):
             log.warning("cdi_file_unreadable", reason=problem)

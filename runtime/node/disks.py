@@ -1,4 +1,4 @@
-"""Detects full disks: that of the node's data directory, and those of its container engine."""
+"""Detects when the disk of the node's data directory, or a disk of its container engine, is full."""
 
 from __future__ import annotations
 
@@ -20,17 +20,23 @@ log = structlog.get_logger()
 
 CHECK_INTERVAL_S = 2.0
 MIN_FREE_SHARE, MIN_FREE_BYTES = 0.05, 5 << 30
-"""A disk is full if less than 5 % of it or less than 5 GiB is free, whichever is smaller. Programs that write 1 GiB a
-second then leave room for the cluster's log until they are noticed. The kubelet takes 10 % and 15 %, which would make
-large disks full with hundreds of GiB free."""
+"""A disk is full if its free space is below 5 % or 5 GiB, whichever is smaller.
+
+This leaves space for the Raft log until a program that writes 1 GiB per second is noticed. The kubelet uses 10 % and 15
+%, which would declare large disks full with hundreds of GiB free.
+"""
 MIN_FREE_FILES_SHARE, MIN_FREE_FILES = 0.005, 5_000
-"""The same limits for inodes. An image has thousands of files."""
+"""The corresponding limits for free inodes. An image has thousands of files."""
 RECOVERY_FACTOR = 1.5
 """A full disk has recovered when this many times the minimum is free. This keeps the condition from flapping."""
 
 
 class Disk(Struct, frozen=True):
-    """`total` and `free` are in bytes. `files` and `free_files` count inodes; 0 if the file system has no limit."""
+    """The capacity and free space of a file system.
+
+    `total` and `free` are in bytes. `files` and `free_files` count inodes, and are 0 if the file system has no inode
+    limit.
+    """
 
     total: int
     free: int
@@ -52,13 +58,13 @@ class Disk(Struct, frozen=True):
 
 
 def measure(path: Path) -> Disk:
-    """The disk of `path`. Space reserved for root counts as used. Raises OSError."""
+    """Measure the file system of `path`. Space reserved for root counts as used. Raises OSError."""
     stats = os.statvfs(path)
     return Disk(stats.f_blocks * stats.f_frsize, stats.f_bavail * stats.f_frsize, stats.f_files, stats.f_favail)
 
 
 class FullDisks:
-    """The disks that are full, with hysteresis. Pure."""
+    """Tracks which disks are full, with hysteresis."""
 
     def __init__(self) -> None:
         self._full: dict[Path, str] = {}
@@ -70,17 +76,17 @@ class FullDisks:
             if disk.room >= RECOVERY_FACTOR:
                 self._full.pop(path, None)
             elif disk.room < 1:
-                # Keep the first message, because each change becomes an entry of the cluster's log.
+                # Keep the first message, because each change becomes a Raft log entry.
                 self._full.setdefault(path, f"the disk of {path} is full: {disk}")
 
     @property
     def message(self) -> str:
-        """The full disks, for the user; "" if there are none."""
+        """A user-facing description of the full disks, or "" if there are none."""
         return "; ".join(self._full.values())
 
 
 class DiskWatch:
-    """Maintains the condition DISK_FULL. The engine's disks are checked only if it is on this machine (`local`)."""
+    """Sets and clears the `DISK_FULL` node condition. The engine's disks are checked only if it is `local`."""
 
     def __init__(
         self,
@@ -100,7 +106,7 @@ class DiskWatch:
         self._full = FullDisks()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled. Reports `started` after the first check."""
+        """Check the disks periodically until cancelled. Calls `task_status.started` after the first check."""
         while True:
             if self._local and not self._engine_roots and not self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE):
                 self._engine_roots = await self._find_engine_roots()
@@ -114,7 +120,7 @@ class DiskWatch:
             await trio.sleep(self._look_s)
 
     async def _find_engine_roots(self) -> tuple[Path, ...]:
-        """The directories of the engine's data and of its images; none while the engine does not answer."""
+        """Return the engine's data and image directories, or () while the engine is unreachable."""
         try:
             info = await self._engine.info()
         except EngineError:

@@ -1,7 +1,7 @@
-"""Removes the containers that earlier nodes of this machine have left.
+"""Removes containers that earlier nodes on this machine have left behind.
 
-A machine whose data-dir was emptied joins as a new node. The containers of the earlier one still run, while the cluster
-has started others in their place: a database would run twice.
+A machine whose data directory was emptied joins as a new node. The old node's containers keep running although the
+cluster has replaced them, so a database, for example, would run twice.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ RETRY_S = 10.0
 
 
 class FormerNodes:
-    """`caught_up` returns when the node's replica of the state is up to date."""
+    """Removes this machine's containers that belong to nodes that have left the cluster.
+
+    `caught_up` waits until the local state is up to date.
+    """
 
     def __init__(
         self,
@@ -42,7 +45,7 @@ class FormerNodes:
         self._caught_up = caught_up
 
     async def run(self) -> None:
-        """Returns when nothing is left of other nodes. Those that are still members keep their containers."""
+        """Run until no containers of other nodes remain. A node keeps its containers while it is still a member."""
         await self._caught_up()
         while others := await self._containers():
             for node_id, engine_ids in others.items():
@@ -57,7 +60,7 @@ class FormerNodes:
         return node is not None and node.status is not NodeStatus.LEFT
 
     async def _containers(self) -> dict[str, list[str]]:
-        """The ids of the cluster's containers here by node, without those of this node."""
+        """Return the ids of the cluster's containers on this machine that belong to other nodes, by node id."""
         while True:
             try:
                 found = await self._engine.list({labels.CLUSTER: self._cluster_id})

@@ -1,4 +1,4 @@
-"""A node's load: sampled by the node, gossiped to all, and kept by it for a while as its history."""
+"""One sample of a node's CPU, memory and disk usage. Samples are gossiped to all nodes and kept as history."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ from msgspec import Struct
 
 
 class NodeVitals(Struct, frozen=True, kw_only=True, array_like=True):
-    """One sample. Percentages are of the whole node; `load` is the mean of the last minute; `disk_*` is the
-    filesystem of the data directory.
+    """One sample of a node's resource usage.
 
-    Packed as an array: new fields go to the end, with a default, so that nodes of different versions can read each
-    other's samples.
+    Percentages refer to the whole node. `load` is the one-minute load average. The `disk_*` fields describe the file
+    system of the data directory.
+
+    The struct is encoded as an array. New fields must go at the end and have a default, so that nodes of different
+    versions can read each other's samples.
     """
 
     timestamp_s: float = 0.0

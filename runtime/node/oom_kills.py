@@ -1,7 +1,7 @@
-"""Finds out that the kernel has killed a process because this node, or all of its containers together, lacked memory.
+"""Detects kernel OOM kills caused by this node, or all of its containers together, running out of memory.
 
-A container that exceeds its own limit does not count. The kernel's log tells of the whole machine. Control groups tell
-of the containers' common limit, and of a machine that is itself a container with a limit.
+A container that exceeds its own limit does not count. The kernel log covers the whole machine. Cgroups cover the
+containers' shared limit, and a machine that is itself a container with a limit.
 
 Sources: Linux, Documentation/ABI/testing/dev-kmsg and mm/oom_kill.c; admin guide, cgroup-v2 ("memory.events.local") and
 cgroup-v1/memory ("OOM Control").
@@ -24,23 +24,30 @@ from runtime.engine.reserve import GROUP, SLICE
 log = structlog.get_logger()
 
 LOOK_BACK_S = 120.0
-"""Covers the time from the kill of a daemon to the start of the next one."""
+"""How far back to search the kernel log. This covers the time from a daemon's kill to the next daemon's start."""
 _KILL = re.compile(
     rb"^[0-7],\d+,(\d+),[^;\n]*;Out of memory[^:\n]*: Killed process \d+ \(([^\n]{1,64}?)\) ", re.MULTILINE
 )
-"""Priorities above 7 are those of programs. Kills at the limit of a group begin with "Memory cgroup"."""
+"""Matches a machine-wide OOM kill in the kernel log.
+
+Records with a priority above 7 come from user programs. Kills at a cgroup's limit start with "Memory cgroup" instead.
+"""
 _RECORD_BYTES = 8192
 
 
 class OomKill(Struct, frozen=True):
-    """`of_containers`: whether their common limit was reached. `process`: the name of the killed one, if known."""
+    """One out-of-memory kill.
+
+    `of_containers` says whether the containers' shared limit was reached. `process` is the killed process's name, if
+    known.
+    """
 
     of_containers: bool
     process: str = ""
 
 
 class OomKills:
-    """Watches from its creation until `close`. With `look_back`, it also finds the machine's kills shortly before."""
+    """Watches for OOM kills until `close`. With `look_back`, it also finds machine-wide kills from just before."""
 
     def __init__(self, *, look_back: bool, cgroups: Cgroups | None = None, kernel_log: str = "/dev/kmsg") -> None:
         cgroups = cgroups or Cgroups()
@@ -56,7 +63,7 @@ class OomKills:
             log.info("kernel_log_not_read", reason=str(error), effect="no alert if the machine runs out of memory")
 
     def poll(self) -> OomKill | None:
-        """Return the most telling kill since the last call. It only reads from the kernel's memory."""
+        """Return the most informative kill since the last call, or None. Reads only kernel memory, not the disk."""
         process, of_machine = self._read_log(), self._machine.poll()
         of_containers = [counter.poll() for counter in self._containers]
         if process or of_machine:
@@ -87,7 +94,7 @@ class OomKills:
 
 
 class _CounterV2:
-    """Tells when a group has reached its own limit. The group may come and go."""
+    """Detects when a cgroup v2 group reaches its own memory limit. The group may be created or removed at any time."""
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "memory.events.local"
@@ -105,11 +112,14 @@ class _CounterV2:
         return self._count > before
 
     def close(self) -> None:
-        """It holds no file open."""
+        """Do nothing, because no file is kept open."""
 
 
 class _CounterV1:
-    """As `_CounterV2`, but also for the limits of the groups above. Version 1 has no counter, only a notification."""
+    """The cgroup v1 equivalent of `_CounterV2`, which also triggers on the limits of parent groups.
+
+    Version 1 has no counter, only a notification.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -123,7 +133,7 @@ class _CounterV1:
         except OSError:
             inode = 0
         if inode != self._inode:
-            # The removal of a group is notified like a kill.
+            # Resubscribe, because the removal of a group triggers the same notification as a kill.
             self.close()
             self._inode, self._events = inode, self._subscribe() if inode else None
         if self._events is not None:

@@ -1,4 +1,4 @@
-"""Reports facts about this node to the cluster, whenever the cluster's record of the node differs from them."""
+"""Reports facts about this node to the cluster whenever the cluster's record of the node differs from them."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from runtime.backoff import Backoff
 
 
 class NodeReporter:
-    """Sends one kind of report.
+    """Keeps one kind of information in the cluster's record of this node up to date.
 
     Args:
-        boot_id: identifies this run of the daemon. The cluster ignores the reports of earlier runs.
-        due: compares the facts with the cluster's record of the node, and returns the report that is due, or None.
-        changed: returns when the facts may have changed.
+        boot_id: identifies this run of the daemon. The cluster ignores reports from earlier runs.
+        due: compares the local facts with the cluster's record, and returns the report to send, or None.
+        changed: waits until the facts may have changed.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Whether a time service, such as chrony or systemd-timesyncd, sets this machine's clock."""
+"""Checks whether a time service, such as chrony or systemd-timesyncd, synchronises this machine's clock."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import ctypes
 from runtime.system_calls import load_libc
 
 _TIME_ERROR = 5
-"""adjtimex(2) returns it while the clock is not synchronised."""
+"""The value that adjtimex(2) returns while the clock is not synchronised."""
 _TIMEX_BYTES = 256
 
 
 def is_synchronised() -> bool | None:
-    """Ask the kernel by adjtimex(2), with no change of the clock. None if it does not tell."""
+    """Return whether the clock is synchronised, or None if unknown. Calls adjtimex(2) without changing the clock."""
     adjtimex = getattr(load_libc(), "adjtimex", None)
     if adjtimex is None:
         return None

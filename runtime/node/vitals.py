@@ -1,4 +1,4 @@
-"""The node's vitals: its load, and its use of CPU, memory and disk. They are gossiped, and kept for a short history."""
+"""Samples the node's load and its CPU, memory and disk usage, for gossip and a short local history."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ log = structlog.get_logger()
 SAMPLE_S = 5.0
 """The sampling interval: about the time in which gossip reaches all nodes. A sample takes about 0.2 ms."""
 NODES_PER_SAMPLE = 20
-"""A node of a larger cluster publishes only some samples, so that each node receives at most this many per interval."""
+"""In larger clusters, nodes publish only some samples, so that each receives at most this many per interval."""
 HISTORY_LENGTH = 120
 MAX_PACKED_BYTES = 256
 
 
 def pack(vitals: NodeVitals) -> bytes:
-    """Encode vitals for gossip, in at most MAX_PACKED_BYTES."""
+    """Encode a sample for gossip, in at most `MAX_PACKED_BYTES`."""
     return msgspec.msgpack.encode(vitals)
 
 
 def unpack(data: bytes) -> NodeVitals | None:
-    """Decode vitals; None if `data` is invalid, as it may be from a node of another version."""
+    """Decode a sample. Return None if `data` is invalid, as it may be from a node of another version."""
     if len(data) > MAX_PACKED_BYTES:
         return None
     try:
@@ -42,9 +42,9 @@ def unpack(data: bytes) -> NodeVitals | None:
 
 
 class VitalsSampler:
-    """Takes a sample every `sample_s`, and passes it to `publish`, encoded.
+    """Takes a sample every `sample_s` seconds, and passes it to `publish` in encoded form.
 
-    `count_nodes` returns the size of the cluster, with which the pause between published samples grows.
+    `count_nodes` returns the cluster's size. The larger the cluster, the fewer samples are published.
 
     Attributes:
         newest: the latest sample; None before the first.
@@ -92,7 +92,7 @@ class VitalsSampler:
         return vitals
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Until cancelled."""
+        """Take and publish samples until cancelled."""
         task_status.started()
         since_published = math.inf
         while True:

@@ -1,8 +1,8 @@
 """RPC between nodes.
 
-nodes      `Service` and `StreamingService` declare an operation; `Nodes` serves it, and calls it at any node
-responses  the value or error that a node sends back, and the families of errors
-channel    the protocols of the peer channel, which `hivemind.peer` implements; `errors` has its error tree
+nodes      `Service` and `StreamingService` declare an operation; `Nodes` serves it, and calls it on any node
+responses  the value or error that a node sends back, and how each family of errors is encoded
+channel    the interfaces of the node-to-node channel, which `hivemind.peer` implements; `errors` has its exceptions
 framing    sends messages on the channel's byte streams
-pieces     sends and receives archives of any length, and declares the services that download or upload one
+pieces     sends and receives archives of any size in chunks, and declares download and upload services
 """

@@ -1,4 +1,7 @@
-"""The peer channel as this package uses it. `hivemind.peer` implements these protocols; tests have their own."""
+"""The interfaces of the peer channel, which carries calls and byte streams between nodes.
+
+`hivemind.peer` implements these protocols; tests have their own implementations.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +15,12 @@ from runtime.network.bulk import Steps
 class PeerStream(Protocol):
     """A bidirectional byte stream with half-close, for one sender and one receiver at a time.
 
-    `sending` and `receiving` are for bulk data, in `runtime.network.bulk.transfer`. Only one of them may run at a time,
-    and nothing else on this stream. `left` returns when the other side has closed the stream, also while input from it
-    is unread; but not before it has taken what the kernel still sends, unless that called `discard_unsent`.
+    `sending` and `receiving` are for bulk data, within `runtime.network.bulk.transfer`. Only one of them may run at a
+    time, and nothing else may use the stream meanwhile.
+
+    `left` returns when the other side has closed the stream, even if input from it is still unread. However, it cannot
+    return before the data that the other side's kernel is still sending has been received, unless that side called
+    `discard_unsent`.
     """
 
     async def send(self, data: bytes | bytearray | memoryview) -> None: ...
@@ -28,18 +34,21 @@ class PeerStream(Protocol):
 
 
 StreamHandler = Callable[[str, Any, Any], Awaitable[None]]
-"""Serves a stream, given the caller's node id, the request and the PeerStream."""
+"""A handler for an incoming stream. It gets the caller's node id, the request and the `PeerStream`."""
 
 
 class PeerStreams(Protocol):
-    """Opens and serves streams. Raises PeerError."""
+    """Opens streams to other nodes and serves incoming streams. Raises PeerError."""
 
     def serve_stream(self, service: str, handler: StreamHandler) -> None: ...
     def open_stream(self, node_id: str, service: str, request: Any) -> AbstractAsyncContextManager[Any]: ...
 
 
 class PeerChannel(Protocol):
-    """Calls and streams. The other node first waits until it has applied the log up to `index`. Raises PeerError."""
+    """Makes and serves calls and streams between nodes. Raises PeerError.
+
+    Before it handles a request, the other node waits until it has applied the Raft log up to `index`.
+    """
 
     def serve(self, service: str, handler: Callable[[str, Any], Awaitable[Any]]) -> None: ...
     def serve_stream(self, service: str, handler: StreamHandler) -> None: ...

@@ -1,4 +1,4 @@
-"""The errors of the peer channel.
+"""The exceptions of the peer channel, which carries calls and streams between nodes.
 
 ::
 
@@ -8,9 +8,9 @@
     │   ├── PortClosed         nothing listens at the address
     │   ├── PeerUntrusted      a certificate or a fingerprint is wrong
     │   ├── NameInUse          another daemon may have this node's identity
-    │   │   └── NodeDuplicated  that daemon has responded
+    │   │   └── NodeDuplicated  that other daemon has responded
     │   └── PeerIncompatible   no protocol version in common
-    ├── PeerTimeout            no answer within the timeout             (temporary)
+    ├── PeerTimeout            no response within the timeout           (temporary)
     ├── PeerRefusal            the peer refused the request, with a code and a message
     ├── FrameTooLarge          the message to send is over the frame limit
     └── TrustError             this node's own keys, certificates or token are unusable
@@ -30,7 +30,7 @@ class PeerError(Exception):
 class PeerUnreachable(PeerError):
     """There is no connection to the node, or it was lost.
 
-    `ambiguous` is true if the request may have been handled all the same.
+    `ambiguous` is true if the request may have been handled anyway.
     """
 
     def __init__(self, node_id: str, reason: str, *, ambiguous: bool = False) -> None:
@@ -57,7 +57,7 @@ class NameInUse(PeerUnreachable):
 
 
 class NodeDuplicated(NameInUse):
-    """The peer has reached another daemon with this one's identity."""
+    """The peer has reached another daemon that has the same identity as this daemon."""
 
 
 class PeerIncompatible(PeerUnreachable):
@@ -65,7 +65,7 @@ class PeerIncompatible(PeerUnreachable):
 
 
 class PeerTimeout(PeerError):
-    """No answer arrived within the caller's timeout. `ambiguous` is false only if the request was not sent."""
+    """No response arrived within the caller's timeout. `ambiguous` is false only if the request was not sent."""
 
     def __init__(self, node_id: str, service: str, timeout_s: float, *, ambiguous: bool) -> None:
         super().__init__(f"{node_id}: no response from {service} within {timeout_s:g} s")
@@ -95,7 +95,7 @@ class TrustError(PeerError):
 
 
 class TokenInvalid(TrustError):
-    """The join token is malformed. The text says how."""
+    """The join token is malformed. The message says how."""
 
 
 class CertificateInvalid(TrustError):
@@ -103,7 +103,7 @@ class CertificateInvalid(TrustError):
 
 
 class IdentityMissing(TrustError):
-    """The data directory has no identity: the node has neither founded a cluster nor joined one."""
+    """The data directory has no identity: the node has neither bootstrapped a cluster nor joined one."""
 
 
 class IdentityBroken(TrustError):

@@ -1,4 +1,4 @@
-"""Frames on a byte stream between two nodes: a length of 4 bytes, big-endian, then a value in msgpack."""
+"""Message framing on a byte stream between nodes: a 4-byte big-endian length, followed by a msgpack value."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _LENGTH_BYTES = 4
 
 
 class FrameError(Exception):
-    """A frame is too long, or the stream ended within one."""
+    """A frame is too long, or the stream ended in the middle of a frame."""
 
 
 async def send_frame(stream: PeerStream, value: Any) -> None:
@@ -29,7 +29,10 @@ class FrameReader:
         self._buffer = bytearray()
 
     async def next(self) -> bytes | None:
-        """The next value, still encoded; None at the end of the stream. Raises FrameError and the stream's errors."""
+        """Return the next frame's payload, still encoded, or None at the end of the stream.
+
+        Raises FrameError and the stream's errors.
+        """
         if not await self._fill(_LENGTH_BYTES):
             return None
         size = int.from_bytes(self._buffer[:_LENGTH_BYTES], "big")

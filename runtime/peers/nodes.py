@@ -1,6 +1,6 @@
-"""The one way to call an operation of a node, be it this node or another.
+"""Typed RPC between nodes: call an operation on any node, local or remote, through one interface.
 
-A module declares its `Service` beside the code that does the work, and registers that code with `Nodes.serve`. An
+A module declares its `Service` next to the code that does the work, and registers that code with `Nodes.serve`. An
 operation whose input or output is a stream is a `StreamingService`.
 """
 
@@ -25,12 +25,14 @@ NOTHING: type[None] = type(None)
 
 
 class Service(Struct, Generic[Q, R], frozen=True, eq=False):
-    """An operation of a node. Other versions call it, too, so the name and the encoding must never change.
+    """The declaration of an RPC that a node serves.
+
+    Nodes with other versions call it too, so its name and encoding must never change.
 
     Attributes:
         timeout_s: how long a caller waits for another node.
-        envelope: the key of the value in a `Response`. Some released services have "": they send the bare value, and
-            so no errors.
+        envelope: the key of the value in a `Response`. Some released services use "": they send the bare value, and so
+            cannot send errors.
     """
 
     name: str
@@ -42,11 +44,13 @@ class Service(Struct, Generic[Q, R], frozen=True, eq=False):
 
 
 class StreamingService(Struct, Generic[P, R], frozen=True, eq=False):
-    """An operation of a node that needs a stream. Its handler takes `P`, and returns a context manager or an awaitable.
+    """The declaration of an RPC that needs a stream.
+
+    Its handler takes the parameters `P`, and returns a context manager or an awaitable.
 
     Attributes:
-        call_remote: does the handler's work through a stream to the node with the given id.
-        respond: the other end of that stream. It gets the handler, the caller's id, the request and the stream.
+        call_remote: the client side, which performs the call over a stream to the node with the given id.
+        respond: the server side of that stream. It gets the handler, the caller's id, the request and the stream.
     """
 
     name: str
@@ -55,11 +59,12 @@ class StreamingService(Struct, Generic[P, R], frozen=True, eq=False):
 
 
 class Nodes:
-    """Calls and serves services.
+    """The RPC client and server of this node.
 
     Args:
-        node_id: this node.
-        get_index: returns the log index that this node has applied. The called node waits until it has, too.
+        node_id: this node's id.
+        get_index: returns the Raft log index that this node has applied. A called node waits until it has applied that
+            index too.
     """
 
     def __init__(self, node_id: str, channel: PeerChannel, get_index: Callable[[], int]) -> None:
@@ -69,12 +74,12 @@ class Nodes:
         self._handlers: dict[str, Callable[..., Any]] = {}
 
     def serve(self, service: Service[Q, R], handler: Callable[[Q], Awaitable[R]]) -> None:
-        """Handle the calls of all nodes, including this one."""
+        """Register `handler` for calls to `service` from any node, including this one."""
         self._channel.serve(service.name, partial(_respond, service, handler))
         self._handlers[service.name] = handler
 
     async def call(self, node_id: str, service: Service[Q, R], request: Q) -> R:
-        """Run a service at a node. Raises the errors of `service.errors`."""
+        """Call a service on a node and return its response. Raises the errors of `service.errors`."""
         if node_id == self.node_id:
             response: R = await self._handlers[service.name](request)
             return response
@@ -88,12 +93,12 @@ class Nodes:
             return msgspec.convert(body, service.response)
 
     def serve_streaming(self, service: StreamingService[P, R], handler: Callable[P, R]) -> None:
-        """Handle the calls of all nodes, including this one."""
+        """Register `handler` for calls to a streaming service from any node, including this one."""
         self.serve_stream(service.name, partial(service.respond, handler))
         self._handlers[service.name] = handler
 
     def call_streaming(self, node_id: str, service: StreamingService[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-        """Run a service at a node. At this node the handler runs directly, so no data is encoded or copied."""
+        """Call a streaming service on a node. A local call runs the handler directly, without encoding or copying."""
         if node_id == self.node_id:
             handler: Callable[P, R] = self._handlers[service.name]
             return handler(*args, **kwargs)

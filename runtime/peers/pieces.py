@@ -1,4 +1,4 @@
-"""Sends archives to other nodes and receives them, piece by piece."""
+"""Stream archives of any size between nodes in chunks, and declare download and upload services."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ Download: TypeAlias = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
 class Piece(Struct, frozen=True, omit_defaults=True):
-    """A frame with a piece of an archive. The last frame has either `end`, or the `problem` that broke the transfer."""
+    """A frame with one chunk of an archive. The last frame has either `end`, or the `problem` that broke the
+    transfer.
+    """
 
     data: bytes = b""
     end: bool = False
@@ -29,14 +31,14 @@ class Piece(Struct, frozen=True, omit_defaults=True):
 
 
 async def send_pieces(stream: PeerStream, pieces: AsyncIterator[bytes]) -> None:
-    """Send all pieces, and the end. Raises the errors of `pieces` and of the stream."""
+    """Send all chunks, followed by the end marker. Raises the errors of `pieces` and of the stream."""
     async for piece in pieces:
         await send_frame(stream, Piece(piece))
     await send_frame(stream, Piece(end=True))
 
 
 async def next_piece(frames: FrameReader) -> bytes:
-    """Receive the next piece. Raises StopAsyncIteration at the end, and FrameError if the archive is incomplete."""
+    """Receive the next chunk. Raises StopAsyncIteration at the end, and FrameError if the archive is incomplete."""
     data = await frames.next()
     if data is None:
         raise FrameError("the archive is truncated")
@@ -49,7 +51,7 @@ async def next_piece(frames: FrameReader) -> bytes:
 
 
 class ReceivedPieces(AsyncIterator[bytes]):
-    """The pieces of an archive that another node sends. Raises `incomplete`, and `errors.unreachable`."""
+    """An iterator over the chunks of an archive from another node. Raises `incomplete` or `errors.unreachable`."""
 
     def __init__(self, node_id: str, frames: FrameReader, errors: ErrorFamily, incomplete: type[Exception]) -> None:
         self._node_id = node_id
@@ -66,7 +68,10 @@ class ReceivedPieces(AsyncIterator[bytes]):
 
 
 def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> StreamingService[[Q], Download]:
-    """Return a service that opens an archive. The node sends an empty Response or an error, and then the pieces."""
+    """Declare a streaming service that downloads an archive from a node.
+
+    The serving node first sends an empty `Response` or an error, and then the chunks.
+    """
 
     @asynccontextmanager
     async def download(nodes: Nodes, node_id: str, request: Q) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -94,12 +99,15 @@ def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> S
 def declare_upload(
     name: str, request_type: type[Q], response_type: type[R], errors: ErrorFamily, incomplete: type[Exception]
 ) -> StreamingService[[Q, AsyncIterator[bytes]], Awaitable[R]]:
-    """Return a service that takes an archive, and sends one Response. The handler's pieces may raise `incomplete`."""
+    """Declare a streaming service that uploads an archive to a node, which replies with one `Response`.
+
+    The chunk iterator that is passed to the handler may raise `incomplete`.
+    """
 
     async def upload(nodes: Nodes, node_id: str, request: Q, pieces: AsyncIterator[bytes]) -> R:
         with errors.translate(node_id):
             async with nodes.open_stream(node_id, name, request) as stream:
-                # The node closes the stream if it refuses. Its response has the reason.
+                # The node closes the stream if it rejects the upload. Its response has the reason.
                 with suppress(PeerError):
                     await send_pieces(stream, pieces)
                     await stream.send_eof()

@@ -1,4 +1,4 @@
-"""What a node sends back: a value or an error.
+"""The response format of RPCs between nodes: either a value or an error.
 
 Errors cross the network as codes, and are raised again as exceptions.
 """
@@ -36,12 +36,13 @@ class Response(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ErrorFamily(Struct, frozen=True):
-    """The errors of a group of services.
+    """The mapping between exceptions and wire error codes for a group of services.
 
     Attributes:
-        base: the errors that a node sends to its caller. Raised for an unknown code, and for an invalid response.
+        base: the base class of the errors that a node sends to its caller. It is also raised for an unknown code or an
+            invalid response.
         unreachable: raised if the node does not respond.
-        by_code: the subclasses that the caller tells apart, each before its own base.
+        by_code: the subclasses that callers can distinguish, by code. Each must be listed before its own base class.
     """
 
     base: type[Exception]
@@ -53,7 +54,7 @@ class ErrorFamily(Struct, frozen=True):
         return Response(error=code, message=str(error))
 
     def decode_request(self, body: Any, kind: type[Q]) -> Q:
-        """Convert the request of another node. Raises `base`."""
+        """Decode a request from another node as `kind`. Raises `base` if it is invalid."""
         try:
             return msgspec.convert(body, kind)
         except msgspec.ValidationError as error:
@@ -66,7 +67,7 @@ class ErrorFamily(Struct, frozen=True):
 
     @contextmanager
     def translate(self, node_id: str, *, decodes: bool = True) -> Iterator[None]:
-        """Turn errors of the channel into those of the family; with `decodes` also errors of frames and their types."""
+        """Translate peer channel errors into this family's errors; with `decodes`, also framing and decoding errors."""
         try:
             yield
         except PeerError as error:

@@ -1,24 +1,24 @@
-"""Executes the pipeline runs that the leader assigns to this node.
+"""Executes the CI/CD pipeline runs that the leader assigns to this node.
 
-runner      follows the replicated state: starts and cancels runs
+runner      starts and cancels runs according to the replicated state
 execution   one attempt to execute a run
-commands    runs the steps with commands
-step_secrets   their variables and files with secrets
-caches      directories that stay between runs
+commands    runs the steps that have commands
+step_secrets  the secret variables and files of those steps
+caches      directories that persist between runs
 deploying   starts the deployment
-stack_process   runs the process that deploys a stack
-deploy_request  the input of that process
-progress    the step, the log and the reports of an attempt
-tools       what the runs of a node share
-poller      polls for new commits
-checkout    gets a commit of a git repository
-deploy_keys   logs in to SSH servers, and checks their host keys
-git_urls    pure: the addresses of repositories, submodules and LFS servers
-lfs         gets the files that a checkout has in Git LFS
+stack_process  runs the child process that deploys a stack
+deploy_request  the input and output protocol of that process
+progress    the current step, the log and the progress reports of an attempt
+tools       the dependencies shared by all runs on a node
+poller      polls repositories for new commits
+checkout    checks out a commit of a git repository
+deploy_keys  authenticates to SSH servers, and checks their host keys
+git_urls    parses and derives the URLs of repositories, submodules and LFS servers (no I/O)
+lfs         downloads a checkout's files from Git LFS
 workspace   packs the files of a run, for containers and for the builder
-junit       pure: reads test reports
-logs        keeps the logs of the runs on this node's disk
-notifier    notifies other servers when runs start and end
-notice      pure: these requests
-poster      sends them
+junit       parses JUnit test reports (no I/O)
+logs        stores the logs of runs on this node's disk
+notifier    notifies external servers when runs start and end
+notice      builds the HTTP requests of those notifications (no I/O)
+poster      sends those requests
 """

@@ -1,4 +1,4 @@
-"""Keeps directories between the runs of a pipeline, and deletes those of pipelines that are gone."""
+"""Manage the cache volumes that persist between a pipeline's runs: name them, limit their size and delete them."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _MEASURE_S = 300.0
 
 
 def volumes(pipeline: Pipeline, node_id: str) -> dict[str, str]:
-    """The names of the pipeline's volumes, by path. A new pipeline of the same name has others."""
+    """Return the names of the pipeline's cache volumes, by path. A recreated pipeline gets different names."""
     names = {}
     for path in pipeline.spec.cache_config.paths:
         what = f"{pipeline.name} {pipeline.created_at_s} {path}"
@@ -36,7 +36,7 @@ def volumes(pipeline: Pipeline, node_id: str) -> dict[str, str]:
 
 
 async def trim(pipeline: Pipeline, image: str, place: DockerWorkspace, tools: Tools, progress: Progress) -> None:
-    """Empty the pipeline's cache if it is too large. `image` has the program ``du``."""
+    """Empty the pipeline's cache if it is too large or cannot be measured. `image` must provide ``du``."""
     own = volumes(pipeline, tools.node_id)
     if not own or tools.workspaces is None:
         return
@@ -55,7 +55,7 @@ async def trim(pipeline: Pipeline, image: str, place: DockerWorkspace, tools: To
 async def _measured(
     paths: list[str], mounts: list[dict[str, Any]], image: str, place: DockerWorkspace, limits: StepLimits
 ) -> tuple[int, str]:
-    """The size of the directories in bytes, and why it is not known."""
+    """Measure the directories with ``du``. Returns their size in bytes and "", or 0 and an error message."""
     output: list[str] = []
 
     async def note(lines: Sequence[str]) -> None:
@@ -71,7 +71,7 @@ async def _measured(
 
 
 class CacheKeeper:
-    """Deletes the caches of pipelines that are gone, or that have them no longer."""
+    """Deletes the cache volumes of deleted pipelines, and those that a pipeline no longer declares."""
 
     def __init__(self, fsm: StateMachine, node_id: str, caches: DockerCaches) -> None:
         self._fsm = fsm
@@ -85,7 +85,9 @@ class CacheKeeper:
             await self._fsm.wait_for_change(pipelines=pipelines)
 
     async def _tidy(self) -> None:
-        """Try until it succeeds: the last container of a deleted pipeline may take a moment to end."""
+        """Delete obsolete caches, retrying until it works: a deleted pipeline's last container may take a moment to
+        exit.
+        """
         backoff = Backoff(first_s=1.0, last_s=60.0)
         while True:
             wanted = {

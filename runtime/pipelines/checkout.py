@@ -1,10 +1,11 @@
-"""Gets one commit of a git repository, without its history, but with its submodules and its files in Git LFS.
+"""Check out one commit of a git repository, without history but with its submodules and Git LFS files.
 
-On nodes, only HTTPS is allowed, and SSH with a deploy key. Nothing of this machine's user or system takes part: no
-credentials, hooks or filters. The login is in the environment, where only root and the daemon's user can read it.
+On nodes, only HTTPS is allowed, plus SSH with a deploy key. The git configuration of the machine and its user is
+ignored, including credentials, hooks and filters. The repository's credentials are passed in the environment, where
+only root and the daemon's user can read them.
 
-The repository names the servers of its submodules and of LFS. So they pass the same checks as its own URL, and get its
-login only if they are the same server.
+The repository itself names the servers of its submodules and of LFS. So those URLs must pass the same checks as its own
+URL, and get its credentials only if they are on the same server.
 """
 
 from __future__ import annotations
@@ -51,13 +52,15 @@ _PASSED_ON = (
     "GIT_SSL_CAINFO",
     "GIT_SSL_CAPATH",
 )
-"""What the administrator of the node may set for git: proxies and certificates."""
+"""The environment variables that are passed on to git, so that the node's administrator can set proxies and
+certificates.
+"""
 
 
 _REDIRECTED = re.compile(r"The requested URL returned error: 30[1278]$")
 _FETCH = ("fetch", "--depth=1", "--no-tags", "--no-recurse-submodules")
 _OF_REPOSITORY = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR")
-"""Variables that git sets for hooks. They would turn the commands to the repository of the hook."""
+"""Variables that git sets for hooks. They would redirect git commands to the hook's repository."""
 _SETTINGS = (
     "core.hooksPath=/dev/null",
     "core.autocrlf=false",
@@ -72,12 +75,12 @@ _PEELED = "^{}"
 """An annotated tag has a hash of its own. `git ls-remote` lists its commit under the name with this suffix."""
 _PERSONAL_SCHEMES = ("https", "http", "ssh", "git")
 _DEEPEST = 10
-"""How deep submodules may be nested."""
+"""The maximum nesting depth of submodules."""
 _LFS_TIMEOUT_S = 60.0
 
 
 class Extras(Struct, frozen=True, kw_only=True):
-    """What a checkout gets besides the files of its commit."""
+    """Options for whether a checkout includes submodules and Git LFS files."""
 
     submodules: bool = True
     lfs: bool = True
@@ -87,7 +90,7 @@ _ALL = Extras()
 
 
 class ExtraFailed(CheckoutFailed):
-    """A submodule or a file in LFS could not be read. `extra` is the field of `Extras` that leaves it out."""
+    """A submodule or an LFS file could not be fetched. `extra` is the field of `Extras` that would skip it."""
 
     def __init__(self, extra: str, message: str) -> None:
         super().__init__(message)
@@ -103,18 +106,17 @@ class _Moved(CheckoutFailed):
 
 
 class _LoginRefused(CheckoutFailed):
-    """The server wants a login, or another one."""
+    """The server requires credentials, or rejects the given credentials."""
 
 
 Show = Callable[[str], Awaitable[None]]
 
 
 class Repository:
-    """A repository at `url`.
+    """A client for the remote git repository at `url`.
 
-    `login` is an access token, or a user and a password with a colon between them. `key` is for an SSH address.
-    `personal` is for the command line: git then has the settings, credential helpers and SSH keys of its user. All
-    methods raise CheckoutFailed.
+    `login` is an access token, or `user:password`. `key` is the deploy key for an SSH address. `personal` is for the
+    CLI: git then uses its user's settings, credential helpers and SSH keys. All methods raise CheckoutFailed.
     """
 
     def __init__(
@@ -130,17 +132,16 @@ class Repository:
     async def check_out(
         self, branch: str, known: Commit | None, folder: Path, show: Show, extras: Extras = _ALL
     ) -> Commit:
-        """Put the files of the branch's newest commit, or of the commit or tag `known`, into `folder`, which is
-        empty."""
+        """Check out the branch's newest commit, or the commit or tag `known` if given, into the empty `folder`."""
         tag = "" if known is None else known.tag
         named = f"refs/tags/{tag}" if tag else f"refs/heads/{branch}"
         commit = await self.check_out_ref(named if known is None else known.hash or named, folder, show, extras)
         return msgspec.structs.replace(commit, tag=tag)
 
     async def check_out_ref(self, ref: str, folder: Path, show: Show, extras: Extras, *, depth: int = 0) -> Commit:
-        """Put the files of `ref`, which is a branch, a tag, a hash or ``HEAD``, into the empty `folder`.
+        """Check out `ref` (a branch, a tag, a hash or ``HEAD``) into the empty `folder`.
 
-        `depth` is the number of repositories that this one is a submodule of. Raises ExtraFailed and OSError, too.
+        `depth` is this repository's submodule nesting level. Also raises ExtraFailed and OSError.
         """
         git = partial(self._git, folder, show, {})
         with _limit(TIMEOUT_S):
@@ -161,9 +162,10 @@ class Repository:
         return Commit(hash=hash_, message=message[:200], author=author[:200])
 
     async def check_out_parts(self, ref: str, folder: Path, patterns: Sequence[str]) -> str:
-        """Put the files of `ref` that match `patterns` into the empty `folder`, and return the commit's hash.
+        """Check out only the files of `ref` that match `patterns` into the empty `folder`, and return the commit's
+        hash.
 
-        The patterns are those of ``.gitignore``. Most servers then send no other file. Raises OSError, too.
+        The patterns have the syntax of ``.gitignore``. Most servers then send no other files. Also raises OSError.
         """
         git = partial(self._git, folder, _ignore, {})
         with _limit(TIMEOUT_S):
@@ -185,7 +187,7 @@ class Repository:
                 raise CheckoutFailed(_describe_missing(ref.removeprefix("refs/heads/"))) from error
             if not (re.fullmatch("[0-9a-f]{7,64}", ref) and re.search("unadvertised|find remote ref", str(error))):
                 raise
-            # Some servers give out only the tips of branches, and none knows short hashes.
+            # Some servers serve only the tips of branches, and no server resolves short hashes.
             refs = ("refs/heads/*:refs/remotes/origin/*", "refs/tags/*:refs/tags/*")
             await self._ask(folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs)
             try:
@@ -231,19 +233,19 @@ class Repository:
         return Repository(url, self._login, self._urls, personal=self._personal, key=self._key)
 
     def _choose_protocol(self, url: str) -> str:
-        """Check a URL that the repository names. Returns it for HTTPS if it is for SSH, and there is no key for it."""
+        """Validate a URL that the repository names, converting an SSH URL to HTTPS if there is no key for it."""
         if not (self._personal or (self._key is not None and git_urls.shares_ssh_server(url, self._url))):
             url = git_urls.convert_to_https(url, self._url)
         check_url(url, self._schemes)
         return url
 
     async def _read_settings(self, folder: Path, name: str, extra: str) -> dict[str, str]:
-        """Return the settings in a file of the commit; none if it is missing. Raises ExtraFailed for `extra`."""
+        """Parse a git config file in the commit, or return {} if it is missing. Raises ExtraFailed for `extra`."""
         git = partial(self._git, folder, _ignore, {})
         if not await git("ls-files", "--", name):
             return {}
         try:
-            # From the commit, because the file may be a link.
+            # Read it from the commit, because the checked-out file may be a symbolic link.
             text = await git("config", "--no-includes", "--blob", f"HEAD:{name}", "--list", "-z")
         except CheckoutFailed as error:
             raise ExtraFailed(extra, f"{name}: {error}") from error
@@ -299,13 +301,15 @@ class Repository:
             raise CheckoutFailed(f"the response of git-lfs-authenticate is invalid: {error}") from None
 
     async def _fill_login(self, url: str, folder: Path) -> str:
-        """Return the login that the user's credential helpers have for the server of `url`."""
+        """Return the credentials that the user's git credential helpers have for the server of `url`."""
         text = await self._git(folder, _ignore, {}, "credential", "fill", stdin=f"url={url}\n\n".encode())
         found = {key: value for key, _, value in (line.partition("=") for line in text.splitlines())}
         return f"{found.get('username', '')}:{found.get('password', '')}"
 
     async def newest(self, spec: PipelineSpec, folder: Path) -> Commit:
-        """The newest commit of the pipeline's branch, or its highest tag if it builds tags. Only hash and tag are set.
+        """Return the newest commit of the pipeline's branch or, if it builds tags, its highest matching tag.
+
+        Only the commit's hash and tag are set.
 
         `folder` may be any directory outside of a repository.
         """
@@ -340,7 +344,10 @@ class Repository:
         return next(name for name in (*named, "main", "master", *branches) if name in branches), branches
 
     async def changed_paths(self, old: str, new: str, folder: Path) -> list[str] | None:
-        """The files that differ between two commits; None if the repository has `old` no longer. `folder` is empty."""
+        """Return the files that differ between two commits, or None if the repository no longer has `old`.
+
+        `folder` must be empty.
+        """
         git = partial(self._git, folder, _ignore, {})
         with _limit(TIMEOUT_S):
             await git("init", "--quiet", "--bare", "--template=", *_choose_format(new))
@@ -354,7 +361,7 @@ class Repository:
         return os.fsencode(found).decode(errors="replace").split("\0")[:-1]
 
     async def _ask(self, folder: Path, show: Show, *command: str, refs: Sequence[str]) -> str:
-        """The output of a git command that asks the server."""
+        """Run a git command against the remote URL, following one redirect, and return its output."""
 
         async def ask() -> str:
             return await self._connect(folder, show, *command, "--", self._url, *refs)
@@ -394,7 +401,7 @@ class Repository:
         return await connect(last)
 
     async def _new_url(self) -> str:
-        """Where the server says that the repository is now."""
+        """Follow the server's redirect, and return the repository's new URL."""
         asked = "/info/refs?service=git-upload-pack"
         try:
             async with (
@@ -416,8 +423,8 @@ class Repository:
         return str(found).removesuffix(asked)
 
     async def _settings(self) -> dict[str, str]:
-        """Settings of git, as variables that do not show up in lists of processes."""
-        # Git would also follow to servers that users may not name.
+        """Return git's connection settings as environment variables, which do not show up in process listings."""
+        # Otherwise git could follow a redirect to a server that users are not allowed to access.
         settings = {"http.followRedirects": "false"}
         for name, value in _encode_login(self._login, self._url).items():
             settings["http.extraHeader"] = f"{name}: {value}"
@@ -431,7 +438,10 @@ class Repository:
         return variables
 
     async def _resolve(self, url: str) -> str:
-        """Check where `url` leads. Returns the allowed addresses of its host for curl; "" if it needs none."""
+        """Resolve the host of `url` and check that its addresses are allowed.
+
+        Returns a value for `http.curloptResolve` that pins those addresses, or "" if none is needed.
+        """
         server = find_server(url)
         if server.scheme not in self._schemes or not server.host:
             return ""  # Git refuses these.
@@ -440,7 +450,7 @@ class Repository:
         except httpx2.ConnectError as error:
             raise CheckoutFailed(str(error)) from error
         except OSError:
-            return ""  # A proxy may know the name; otherwise git says that nobody does.
+            return ""  # A proxy may be able to resolve the name; otherwise git reports the failure.
         if server.host == str(addresses[0]):
             return ""
         found = ",".join(f"[{address}]" if address.version == 6 else str(address) for address in addresses)
@@ -449,7 +459,7 @@ class Repository:
     async def _git(
         self, folder: Path, show: Show, settings: Mapping[str, str], *arguments: str, stdin: bytes = b""
     ) -> str:
-        """Return the output of a git command, decoded as names of files are."""
+        """Run a git command and return its output, decoded with the file system encoding."""
         environment = {
             **(_copy_user_environment() if self._personal else _make_node_environment()),
             **settings,
@@ -479,7 +489,10 @@ class Repository:
 
 
 def _find_directory(folder: Path, path: str) -> Path:
-    """Return the directory `path` of a checkout. Raises CheckoutFailed if a link is on the way, which may lead out."""
+    """Return the directory `path` in a checkout. Raises CheckoutFailed if the path contains a symbolic link.
+
+    Such a link might lead out of the checkout.
+    """
     place = folder.resolve() / path
     if place.resolve() != place or not place.is_dir():
         raise CheckoutFailed("expected a directory of the repository")
@@ -487,7 +500,7 @@ def _find_directory(folder: Path, path: str) -> Path:
 
 
 def _choose_format(ref: str) -> list[str]:
-    """Return the options of `git init` for the repository that has `ref`, as far as a hash tells."""
+    """Return the `git init` option that selects SHA-256 if `ref` is a SHA-256 hash, otherwise no options."""
     return [_SHA256] if re.fullmatch("[0-9a-f]{64}", ref) else []
 
 
@@ -496,7 +509,7 @@ def _describe_missing(branch: str) -> str:
 
 
 def _encode_login(login: str, url: str) -> dict[str, str]:
-    """Return the headers for a login at the server of `url`; none for an empty one."""
+    """Return the HTTP headers that send `login` to the server of `url`, or no headers if it is empty."""
     if not login:
         return {}
     # Most servers accept a token as the password of any user. Bitbucket and GitHub want these.
@@ -507,7 +520,7 @@ def _encode_login(login: str, url: str) -> dict[str, str]:
 
 @contextmanager
 def _limit(seconds: float) -> Iterator[None]:
-    """Raises CheckoutFailed if git is missing, or the block takes longer."""
+    """Apply a timeout to a block of git commands. Raises CheckoutFailed on timeout, or if git is not installed."""
     if shutil.which("git") is None:
         raise CheckoutFailed("this machine has no git; install the package git")
     with trio.move_on_after(seconds) as scope:
@@ -529,7 +542,7 @@ def _make_node_environment() -> dict[str, str]:
     return {
         **{name: os.environ[name] for name in _PASSED_ON if name in os.environ},
         **({"GIT_SSL_CAINFO": ca_file} if ca_file else {}),
-        # Neither the daemon's user nor the repository itself, which may have a .gitconfig, sets anything.
+        # Ignore the configuration of the daemon's user, and any .gitconfig in the repository itself.
         "HOME": "/nonexistent",
         "GIT_CONFIG_GLOBAL": os.devnull,
         "GIT_CONFIG_NOSYSTEM": "1",

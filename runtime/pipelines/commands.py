@@ -1,4 +1,4 @@
-"""Runs the commands of a pipeline, each in a container of its own, in one directory."""
+"""Run a pipeline's command steps, each in its own container, in a shared workspace directory."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from runtime.tasks.image_pulls import ImageRequest
 
 
 class Commands:
-    """The steps with commands of one attempt. `env` is for all of them."""
+    """Runs the command steps of one attempt of a pipeline run. `env` applies to all steps."""
 
     def __init__(
         self, pipeline: Pipeline, run: PipelineRun, tools: Tools, progress: Progress, env: dict[str, str]
@@ -42,7 +42,10 @@ class Commands:
         return (await self._tools.pulls.ensure(request, lambda _: None)).image_id
 
     async def run(self, step: PipelineStep, image: str, place: DockerWorkspace) -> None:
-        """Run the command in `place`. Raises StepFailed if it or a test fails, EngineError and OSError."""
+        """Run a step's command in the workspace `place`.
+
+        Raises StepFailed if the command or a test fails. Also raises EngineError and OSError.
+        """
         value_of = partial(self._tools.secret, self._pipeline.namespace)
         folder = f"{self._run.id}-{self._run.attempt}"
         async with step_secrets.opened(step.secrets, value_of, self._tools.memory, folder) as secrets:
@@ -76,7 +79,7 @@ class Commands:
             raise StepFailed(f"{self._progress.step}: {counts.failed} of {total} tests failed{cases}")
 
     async def _reports(self, place: DockerWorkspace, path: str) -> CaseCounts | None:
-        """The results in the test reports; None if there are none."""
+        """Read the JUnit reports at `path` and return their total counts, or None if there are none."""
         archive = bytearray()
         try:
             async for piece in place.read(path):

@@ -1,7 +1,7 @@
-"""Lets git log in to an SSH server with a deploy key, and checks the server's host key.
+"""Let git authenticate to an SSH server with a deploy key, and verify the server's host key.
 
-No setting, key or agent of the machine takes part. The key is in a file that has no name and exists only in memory, so
-not even a crash leaves it behind.
+The machine's own SSH settings, keys and agent are not used. The key is held in an anonymous file that exists only in
+memory, so not even a crash leaves it behind.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.system_calls import create_memory_file
 
 _ALIAS = "git-server"
-"""The server's name in known_hosts, whichever of its addresses answers."""
+"""The server's name in known_hosts, which is the same whichever of its addresses responds."""
 _OPTIONS = (
     "BatchMode=yes",
     "IdentitiesOnly=yes",
@@ -48,7 +48,7 @@ _OPTIONS = (
 
 
 class Unreachable(CheckoutFailed):
-    """ssh could not connect to an address of the server. Another one may answer."""
+    """ssh could not connect to one address of the server. Another address may work."""
 
 
 class _KeyRefused(CheckoutFailed):
@@ -56,7 +56,7 @@ class _KeyRefused(CheckoutFailed):
 
 
 class _HostKeyChanged(CheckoutFailed):
-    """The server has none of the known host keys. The text is the fingerprint of its key."""
+    """The server presented none of the known host keys. The message is the fingerprint of its key."""
 
 
 def generate_key_pair(seed: bytes | None = None) -> tuple[bytes, str]:
@@ -71,7 +71,7 @@ def is_private_key(text: str) -> bool:
 
 
 def explain_ssh(lines: Sequence[str]) -> CheckoutFailed | None:
-    """Return the error for the messages of a git command that failed; None if they do not come from its SSH server."""
+    """Return the error for a failed git command's output, or None if the failure is not related to SSH."""
     text = "\n".join(lines)
     if "Host key verification failed" in text:
         shown = re.search(r"SHA256:[A-Za-z0-9+/]+", text)
@@ -80,7 +80,7 @@ def explain_ssh(lines: Sequence[str]) -> CheckoutFailed | None:
         return _KeyRefused("the server refuses the SSH key")
     if (refusal := re.search("ssh: (connect to host .*)", text)) is not None:
         return Unreachable(f"cannot {refusal[1]}")
-    # Git's own message says nothing; that of the server stands before it.
+    # Git's own message is uninformative; the server's message comes before it.
     before, found, _ = text.partition("fatal: Could not read from remote repository")
     said = " ".join(re.sub(r"(?m)^(remote|error|ERROR):\s*=*", "", before).split())
     return CheckoutFailed(said[:500]) if found and said else None
@@ -90,15 +90,16 @@ class DeployKey:
     """A private key for one SSH server.
 
     Args:
-        host_keys: the server must have one of these. Without any, its first key is trusted and given to `pin`.
-        pin: stores a host key. Raises CheckoutFailed if another one was stored meanwhile.
-        way_out: says how to accept a new host key.
+        host_keys: the server must present one of these. If there are none, its first key is trusted and passed to
+            `pin`.
+        pin: stores a host key. Raises CheckoutFailed if a different key was stored in the meantime.
+        way_out: instructions for the user on how to accept a new host key.
     """
 
     def __init__(
         self, private_key: str, host_keys: Sequence[str], pin: Callable[[str], Awaitable[None]], way_out: str
     ) -> None:
-        # ssh refuses keys with the line ends of Windows, or without a last one.
+        # ssh rejects keys with Windows line endings, or without a final newline.
         self._private_key = private_key.replace("\r\n", "\n").strip() + "\n"
         self._host_keys = list(host_keys)
         self._pin = pin
@@ -106,7 +107,10 @@ class DeployKey:
 
     @asynccontextmanager
     async def open(self, address: str, port: int) -> AsyncIterator[dict[str, str]]:
-        """Yield the variables with which git connects only to this IP address and port. Raises CheckoutFailed."""
+        """Yield the environment variables that make git connect with this key, and only to this IP address and port.
+
+        Raises CheckoutFailed.
+        """
         if shutil.which("ssh") is None:
             raise CheckoutFailed("this machine has no ssh; install the package openssh-client")
         known_hosts = "".join(f"{_ALIAS} {key}\n" for key in self._host_keys)
@@ -151,7 +155,10 @@ class DeployKey:
 
 @contextmanager
 def _hold_in_memory(text: str) -> Iterator[Path]:
-    """Yield the path of a file with `text`. It leads through this process, since ssh closes the files it inherits."""
+    """Yield the path of an in-memory file that contains `text`.
+
+    The path goes through this process's /proc entry, because ssh closes the file descriptors that it inherits.
+    """
     with open(create_memory_file("ssh"), "w", encoding="utf-8") as file:
         os.fchmod(file.fileno(), 0o600)
         file.write(text)

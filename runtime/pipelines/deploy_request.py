@@ -1,4 +1,7 @@
-"""What a node tells the process that deploys a stack from a checkout, and what its exit code means."""
+"""The protocol between a node and the child process that deploys a stack from a git checkout.
+
+This defines the process's input, the markers in its output, and its exit code for a retry.
+"""
 
 from __future__ import annotations
 
@@ -7,31 +10,32 @@ from msgspec import Struct
 from consensus.model.pipeline_stack import PipelineStack
 
 TRY_AGAIN = 75
-"""The exit code if the cluster gave no answer, as during an election: EX_TEMPFAIL of sysexits.h."""
+"""The exit code if the cluster did not respond, as during an election: EX_TEMPFAIL of sysexits.h."""
 REASON = "\x1e"
-"""Begins the line of the output that says why the deploy has failed."""
+"""The prefix of the output line that says why the deploy failed."""
 READ = "\x1f"
-"""Begins each line of the output that names a path which the deploy has read outside of the stack's folder."""
+"""The prefix of each output line that names a path which the deploy read outside the stack's folder."""
 HIDE = "\x1c"
-"""Begins each line of the output with a decrypted value, which the log must not show."""
+"""The prefix of each output line that holds a decrypted value, which must be masked in the log."""
 WAITS = "\x1d"
-"""The line of the output after which the deploy only watches. Ending the process then does no harm."""
+"""The output line that signals that the deploy is now only waiting. From then on, killing the process is harmless."""
 
 
 class DeployRequest(Struct, frozen=True, kw_only=True):
-    """The standard input of the process, as msgpack.
+    """The input of the stack deploy process, sent as msgpack on its standard input.
 
     Attributes:
-        config: the pipeline's, with the stack's build method as its format.
-        checkout: the absolute path of the repository's files, without links.
-        scratch: an empty directory, the only one in which the process may write.
-        variables: for the files, in a cluster too old for secret references. Otherwise the API gives them.
-        secret_values: of the variables from `secret_variables` and `variables_secret`. Only charts get them, and the
-            fields that are needed to read or build a project.
-        commit_variables: COMMIT, BRANCH and TAG, as far as the commit has them. All other variables override them.
-        age_keys: for the files that SOPS has encrypted. Files cannot read them as a variable.
-        port: of the API, at 127.0.0.1.
-        token: the run's, for the API.
+        config: the pipeline's stack configuration, with the stack's build method as its format.
+        checkout: the absolute path of the repository's files, with symbolic links resolved.
+        scratch: an empty directory, the only place where the process may write.
+        variables: the variables for the stack's files, in a cluster too old for secret references. Otherwise the API
+            supplies them.
+        secret_values: the values of the variables from `secret_variables` and `variables_secret`. They are used only
+            for charts, and for the fields that are needed to read or build a project.
+        commit_variables: COMMIT, BRANCH and TAG, where the commit has them. All other variables override them.
+        age_keys: the keys for decrypting SOPS files. Files cannot read them as a variable.
+        port: the API's port on 127.0.0.1.
+        token: the run's API token.
     """
 
     stack: str

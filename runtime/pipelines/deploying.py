@@ -1,4 +1,4 @@
-"""The last step of a run: the deployment of its image, or the deploy of its stack."""
+"""The last step of a pipeline run: deploying its image, or deploying its stack."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from runtime.pipelines.tools import StepFailed, Tools
 
 
 class StackDeployer(Protocol):
-    """Deploys stacks from checkouts: `hivemind.node.stack_deploys.StackDeploys`. Both methods raise StepFailed."""
+    """Deploys stacks from git checkouts. Both methods raise StepFailed.
+
+    Implemented by `hivemind.node.stack_deploys.StackDeploys`.
+    """
 
     def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None: ...
 
@@ -31,7 +34,7 @@ class StackDeployer(Protocol):
 
 
 async def deploy(pipeline: Pipeline, run: PipelineRun, image: BuiltImage, tools: Tools, progress: Progress) -> None:
-    """Begin the deployment, as soon as no other one of the app goes on. Raises StepFailed."""
+    """Start deploying the image as soon as no other rollout of the app is in progress. Raises StepFailed."""
     progress.step = DEPLOY
     command = DeployPipelineRun(run_id=run.id, attempt=run.attempt, image=image)
     while True:

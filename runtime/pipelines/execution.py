@@ -1,4 +1,7 @@
-"""One attempt to execute a run. The first step that fails ends the run."""
+"""Execute one attempt of a pipeline run: clone, run commands, build and deploy.
+
+The first step that fails ends the run.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from runtime.pipelines.tools import StepFailed, Tools, repository_of
 
 
 class Execution:
-    """An attempt to execute `run`. `folder` is empty, and deleted afterwards."""
+    """One attempt to execute `run`. `folder` is an empty working directory, which is deleted afterwards."""
 
     def __init__(self, pipeline: Pipeline, run: PipelineRun, tools: Tools, stacks: StackDeployer, folder: Path) -> None:
         self._pipeline = pipeline
@@ -44,11 +47,9 @@ class Execution:
         self._filled_disk = False
 
     async def __call__(self) -> None:
-        """Returns when the deployment has begun, or if there is none, when the last step has succeeded.
+        """Run the steps, until the deployment has started or, without a deployment, the last step has succeeded.
 
-        The last step of a stack ends with its stack deploy.
-
-        Raises StepFailed.
+        For a stack, the last step lasts until the stack deploy has finished. Raises StepFailed.
         """
         failure: StepFailed | None = None
         async with trio.open_nursery() as nursery:
@@ -62,7 +63,7 @@ class Execution:
             await self._empty_cache()
             raise self._progress.failed(f"a disk of node {self._tools.node_id} is nearly full")
         if failure is not None:
-            # The reason is stored in the cluster, and other servers hear of it.
+            # Mask secrets, because the reason is stored in the cluster and sent to external servers.
             raise StepFailed(self._progress.without_hidden(str(failure)))
 
     async def _watch_disk(self, steps: trio.CancelScope) -> None:
@@ -71,7 +72,7 @@ class Execution:
         steps.cancel()
 
     async def _empty_cache(self) -> None:
-        """It may be what has filled the disk."""
+        """Delete the pipeline's cache, which may be the cause of the full disk."""
         own = caches.volumes(self._pipeline, self._tools.node_id)
         if own and self._tools.workspaces is not None:
             try:
@@ -118,7 +119,7 @@ class Execution:
         return commit
 
     async def _commands(self, workspaces: DockerWorkspaces, commit: Commit) -> None:
-        """Run the steps with commands, and keep the files that they leave."""
+        """Run the command steps, and save the resulting workspace files."""
         env = {"CI": "true", **self._variables(commit), **self._spec.build_config.build_args}
         commands = Commands(self._pipeline, self._run, self._tools, self._progress, env)
         first, *others = self._spec.commands
@@ -141,18 +142,19 @@ class Execution:
         return {"COMMIT": commit.hash, "BRANCH": of_branch, "TAG": commit.tag}
 
     async def _deploy_stack(self, commit: Commit) -> None:
-        """Deploy the files of the commit, or those that the steps have left."""
+        """Deploy the stack from the commit's files or, if there were command steps, from the resulting files."""
         checkout = self._folder / "source"
         if self._spec.commands:
             checkout = await trio.to_thread.run_sync(workspace.unpack, self._files, self._folder / "result")
-        # It differs between clones of one commit, so each run would build the images again and replace their replicas.
+        # The .git directory differs between clones of one commit, so every run would rebuild the images and replace
+        # their replicas.
         await trio.to_thread.run_sync(lambda: shutil.rmtree(checkout / ".git", ignore_errors=True))
         is_superseded = partial(self._is_superseded, commit)
         variables = {name: value for name, value in self._variables(commit).items() if value}
         await self._stacks.deploy(self._pipeline, self._run, checkout, variables, self._progress, is_superseded)
 
     async def _is_superseded(self, commit: Commit) -> bool:
-        """Return whether the repository was seen to have another commit to deploy."""
+        """Return whether the repository now has a different commit to deploy. False if it cannot be read."""
         try:
             newest = await repository_of(self._pipeline, self._tools).newest(self._spec, self._folder)
         except (CheckoutFailed, OSError) as error:
@@ -195,7 +197,9 @@ class Execution:
         await deploy(self._pipeline, self._run, built, self._tools, self._progress)
 
     async def _scan(self, image: BuiltImage) -> None:
-        """Security policies decide by the result when the image is deployed."""
+        """Scan the image for vulnerabilities if required. Security policies use the result when the image is
+        deployed.
+        """
         if not self._tools.needs_scan(self._pipeline.namespace):
             return
         await self._progress.line(f"scanning {image.name} for vulnerabilities")
@@ -205,7 +209,7 @@ class Execution:
             await self._progress.line(f"{image.name} was not scanned: {error}")
 
     async def _built(self, request: BuildRequest, context: Path) -> str:
-        """The digest of the image that is built."""
+        """Build the image and return its digest."""
         end = BuildEvent()
 
         async def emit(event: BuildEvent) -> None:

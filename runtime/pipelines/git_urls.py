@@ -1,4 +1,4 @@
-"""The addresses of repositories, of their submodules and of their LFS servers. Pure.
+"""Parse, validate and derive the URLs of git repositories, their submodules and their LFS servers.
 
 Sources: git-clone(1), "Git URLs"; gitmodules(5); the page "Server Discovery" of Git LFS.
 """
@@ -19,11 +19,11 @@ _PORTS = {"https": 443, "http": 80, "ssh": 22, "git": 9418}
 
 
 class CheckoutFailed(Exception):
-    """The repository could not be read; the text says why."""
+    """The repository could not be read. The message gives the reason."""
 
 
 class Server(Struct, frozen=True):
-    """The server of a URL. A login is sent only to an equal one."""
+    """The scheme, host and port of a URL. Credentials are sent only to a server that is equal in all three."""
 
     scheme: str
     host: str
@@ -43,7 +43,7 @@ def find_server(url: str) -> Server:
 
 
 def keeps_server(url: str, new_url: str) -> bool:
-    """Return whether the login for `url` may follow a redirect to `new_url`: to the same server, or to its HTTPS."""
+    """Return whether credentials for `url` may follow a redirect to `new_url`: the same server, or its HTTPS port."""
     try:
         old, new = find_server(url), find_server(new_url)
     except ValueError:
@@ -68,9 +68,9 @@ def check_url(url: str, schemes: Collection[str]) -> None:
 
 
 def convert_to_https(url: str, parent: str) -> str:
-    """Return the usual HTTPS address of a repository with an SSH address, and other addresses as they are.
+    """Convert an SSH repository address to the usual HTTPS URL. Other addresses are returned unchanged.
 
-    On the host of the repository `parent`, it has the port of `parent`.
+    If the address is on the same host as the repository `parent`, the result uses the port of `parent`.
     """
     if not expand_scp(url).startswith("ssh://"):
         return url
@@ -95,7 +95,7 @@ def resolve_submodule(url: str, parent: str) -> str:
 
 
 def derive_lfs_url(url: str) -> str:
-    """Return the LFS server of a repository that names none."""
+    """Return the default LFS server URL for a repository that does not configure one."""
     https = re.sub("^git://([^/:]*)(:[0-9]+)?", r"https://\1", convert_to_https(url, ""))
     return f"{https.rstrip('/').removesuffix('.git')}.git/info/lfs"
 

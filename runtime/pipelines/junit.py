@@ -1,7 +1,7 @@
-"""Reads JUnit reports. Pure.
+"""Parse JUnit XML test reports. Does no I/O.
 
-There is no standard: this reads ``testcase`` elements wherever they are, as all tools write them. Many write control
-characters, such as colours of a terminal, which XML does not allow.
+The format has no standard, so this reads ``testcase`` elements wherever they occur, which all tools write. Many tools
+also write control characters, such as terminal colours, which XML does not allow; these are stripped.
 """
 
 from __future__ import annotations
@@ -21,11 +21,14 @@ _REFERENCE = re.compile(rb"&#(?:x0*(?:[0-8bcef]|1[0-9a-f])|0*(?:[0-8]|1[124-9]|2
 
 
 class ReportInvalid(ValueError):
-    """The file is not a JUnit report; the text says why."""
+    """The file is not a JUnit report. The message gives the reason."""
 
 
 def read(report: bytes, hide: Callable[[str], str] = str) -> CaseCounts:
-    """The results in one report. `hide` removes secrets from texts, before they are cut. Raises ReportInvalid."""
+    """Parse one report into counts of test results. Raises ReportInvalid.
+
+    `hide` masks secrets in the texts before they are truncated.
+    """
     reader = _Reader(hide)
     if not report.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         report = _REFERENCE.sub(b"", _CONTROL.sub(b"", report))
@@ -37,7 +40,7 @@ def read(report: bytes, hide: Callable[[str], str] = str) -> CaseCounts:
 
 
 def total(counts: Iterable[CaseCounts]) -> CaseCounts:
-    """The sum of the results."""
+    """Sum the counts of several reports."""
     each = list(counts)
     return CaseCounts(
         passed=sum(one.passed for one in each),

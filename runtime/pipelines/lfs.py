@@ -1,6 +1,6 @@
-"""Replaces the pointers of Git LFS in a checkout by their files.
+"""Replaces the Git LFS pointer files in a pipeline's checkout with the contents that they refer to.
 
-The program git-lfs is not used: it connects wherever the repository or its server tells it to.
+The git-lfs program is not used, because it connects to any address that the repository or its server specifies.
 
 Sources: the pages "Specification", "Batch API" and "Basic Transfer API" of Git LFS.
 """
@@ -34,11 +34,11 @@ _POINTER = re.compile(
 
 
 class LoginNeeded(CheckoutFailed):
-    """The LFS server wants a login, or another one."""
+    """The LFS server requires credentials, or rejected the ones that were sent."""
 
 
 class Pointer(Struct, frozen=True):
-    """A file in LFS: its SHA-256, and its size in bytes."""
+    """A reference to a file stored in LFS: its SHA-256 hash and its size in bytes."""
 
     oid: str
     size: int
@@ -67,15 +67,15 @@ class _Answer(Struct, frozen=True):
 
 
 def find_pointers(folder: Path, names: Iterable[str]) -> dict[Pointer, list[str]]:
-    """Return the pointers among the files `names` of `folder`, each with the files that have it. This blocks.
+    """Return the LFS pointers among the files `names` in `folder`, each mapped to the files that contain it.
 
-    Raises CheckoutFailed and OSError.
+    This blocks. Raises CheckoutFailed and OSError.
     """
     pointers: dict[Pointer, list[str]] = {}
     root = folder.resolve()
     for name in names:
         path = root / name
-        # A link may lead out of the checkout.
+        # Skip symlinks, which may point outside the checkout.
         if not path.is_file() or path.resolve() != path or path.stat().st_size >= _LARGEST_POINTER:
             continue
         if (match := _POINTER.fullmatch(path.read_bytes())) is None:
@@ -87,7 +87,10 @@ def find_pointers(folder: Path, names: Iterable[str]) -> dict[Pointer, list[str]
 
 
 class LfsServer:
-    """The LFS server at `link`. `client` decides which addresses may be reached, and `schemes` which protocols."""
+    """A client for the LFS server at `link`.
+
+    `client` restricts which addresses may be reached, and `schemes` restricts the protocols.
+    """
 
     def __init__(self, client: httpx2.AsyncClient, link: Link, schemes: Collection[str]) -> None:
         self._client = client
@@ -95,7 +98,7 @@ class LfsServer:
         self._schemes = schemes
 
     async def download(self, pointers: Mapping[Pointer, Sequence[str]], folder: Path) -> None:
-        """Write the contents of `pointers` to their files in `folder`. Raises CheckoutFailed and OSError."""
+        """Download the contents of `pointers` into their files in `folder`. Raises CheckoutFailed and OSError."""
         wanted = list(pointers)
         try:
             for start in range(0, len(wanted), _BATCH):
@@ -154,7 +157,7 @@ class LfsServer:
 
     @asynccontextmanager
     async def _open(self, method: str, link: Link, body: bytes | None = None) -> AsyncIterator[httpx2.Response]:
-        """Send a request and follow its redirects. Other servers than the first do not get the headers of `link`."""
+        """Send a request and follow redirects, sending the headers of `link` only to the original server."""
         url = link.href
         for _ in range(_MOST_REDIRECTS):
             check_url(url, self._schemes)

@@ -1,4 +1,4 @@
-"""Keeps the logs of the runs that this node has executed, one file for each run."""
+"""Stores the logs of the pipeline runs that this node has executed, one file per run."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _CUT = "the log is longer than 16 MiB; the rest is not kept"
 
 
 class LogPart(Struct, frozen=True):
-    """Lines of a run's log, each as ``step: text``. `next_offset` is where the next part begins."""
+    """A chunk of a run's log: lines of the form ``step: text``, and the offset of the next chunk."""
 
     lines: list[str]
     next_offset: int
@@ -33,13 +33,13 @@ READ_LOG = Service("pipeline.log", LogRequest, LogPart, envelope="")
 
 
 class RunLogs:
-    """Lines are ``step: text``."""
+    """The log files of pipeline runs on this node. Each line has the form ``step: text``."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     async def begin(self, run_id: str) -> None:
-        """Start with an empty log."""
+        """Create an empty log for the run, replacing any existing log."""
         await trio.to_thread.run_sync(self._begin, run_id)
 
     def _begin(self, run_id: str) -> None:
@@ -64,13 +64,13 @@ class RunLogs:
                 file.write(f"{step}: {_CUT}\n".encode())
 
     async def read(self, run_id: str, offset: int) -> LogPart:
-        """Whole lines from `offset` on. A run without a log has none."""
+        """Return a chunk of complete lines starting at `offset`, or no lines if the run has no log."""
         return await trio.to_thread.run_sync(self._read, run_id, offset)
 
     def _read(self, run_id: str, offset: int) -> LogPart:
         try:
             with self._path(run_id).open("rb") as file:
-                # After a new beginning, the log may be shorter than what the client has read.
+                # If the run has restarted, the log may be shorter than the client's offset.
                 start = offset if offset <= os.fstat(file.fileno()).st_size else 0
                 file.seek(start)
                 data = file.read(PART_BYTES)
@@ -80,7 +80,7 @@ class RunLogs:
         return LogPart(lines=data.decode(errors="replace").split("\n")[:-1], next_offset=start + len(data))
 
     async def keep_only(self, run_ids: Collection[str]) -> None:
-        """Delete the logs of all other runs."""
+        """Delete the logs of all runs that are not in `run_ids`."""
         await trio.to_thread.run_sync(self._keep_only, run_ids)
 
     def _keep_only(self, run_ids: Collection[str]) -> None:
@@ -90,5 +90,5 @@ class RunLogs:
 
 
 def _shown(line: str) -> str:
-    """What a terminal shows of a line: progress bars write it again and again."""
+    """Return the text that a terminal would show for a line that progress bars overwrite repeatedly."""
     return line.rstrip("\r").rpartition("\r")[2]

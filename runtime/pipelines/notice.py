@@ -1,4 +1,6 @@
-"""The requests that tell other servers about a run. Pure.
+"""Builds the HTTP requests that notify other servers about a pipeline run: webhooks and commit statuses.
+
+Does no I/O.
 
 Sources: "Create a commit status" (GitHub), "repoCreateStatus" (Gitea, Forgejo), "Set commit pipeline status" (GitLab).
 """
@@ -17,7 +19,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 
 _LONGEST_DESCRIPTION = 140
-"""GitHub accepts no longer ones."""
+"""GitHub rejects longer commit status descriptions."""
 _STATES = {
     PipelineRunStatus.RUNNING: "pending",
     PipelineRunStatus.SUCCESS: "success",
@@ -33,10 +35,10 @@ _GITLAB_STATES = {
 
 
 class Notice(Struct, frozen=True):
-    """A POST request with JSON.
+    """A notification about a pipeline run, as an HTTP POST request with a JSON body.
 
     Attributes:
-        target: the field of the pipeline that asks for it.
+        target: the name of the pipeline setting that configures this notification.
         server_type: the software of the git server, such as ``gitlab``; "" for a webhook.
     """
 
@@ -48,7 +50,7 @@ class Notice(Struct, frozen=True):
 
 
 def contents(pipeline: Pipeline, run: PipelineRun) -> dict[str, object]:
-    """The JSON body for `webhook_url`."""
+    """Return the JSON body that is posted to the pipeline's `webhook_url`."""
     commit, tests, deployed = run.commit or Commit(), run.tests, run.deployed
     return {
         "pipeline_id": short(pipeline.name),
@@ -71,7 +73,7 @@ def contents(pipeline: Pipeline, run: PipelineRun) -> dict[str, object]:
 
 
 def webhook(pipeline: Pipeline, run: PipelineRun, secret: str) -> Notice:
-    """The request to `webhook_url`, signed as GitHub signs if there is a secret."""
+    """Build the request to `webhook_url`. If there is a secret, sign the request the way GitHub does."""
     body = json.dumps(contents(pipeline, run)).encode()
     headers = {"X-Hivemind-Delivery": f"{run.id}-{run.status}"}
     if secret:
@@ -80,17 +82,18 @@ def webhook(pipeline: Pipeline, run: PipelineRun, secret: str) -> Notice:
 
 
 def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: CommitStatus, token: str) -> Notice:
-    """The request that sets the status of `commit`."""
+    """Build the request that sets the status of `commit` on the git server."""
     preview, description = pipeline.preview_of, _description(run)
-    # All requests have the same name for it, so that a protected branch can require it.
+    # Previews of all pull requests use the same status name, so that a protected branch can require it.
     name = f"hivemind/{short(pipeline.name)}" if preview is None else f"hivemind/{preview.stack}/preview"
     body = {"state": _STATES[run.status], "context": name, "description": description}
     headers = {"Authorization": f"Bearer {token}"}
     if target.type == "gitlab":
-        # Without `ref`, GitLab takes any branch that has the commit, and refuses a tag that is on none.
+        # Without `ref`, GitLab picks any branch that contains the commit, and rejects a tag that is on no branch.
         ref = (run.commit or Commit()).tag or pipeline.spec.branch
         body = {"state": _GITLAB_STATES[run.status], "name": name, "description": description}
-        # It then also takes the commit's newest pipeline, which is that of a merge request, and makes no second one.
+        # Previews omit `ref`: GitLab then reuses the commit's newest pipeline, the merge request's, instead of creating
+        # another.
         body |= {"ref": ref} if preview is None else {}
     elif target.type == "github":
         headers |= {"Accept": "application/vnd.github+json", "X-GitHub-Api-Version": "2022-11-28"}

@@ -1,7 +1,7 @@
-"""Tells other servers when runs begin and end: `webhook_url`, and the git server about its commit.
+"""Notifies other servers when pipeline runs start and end, by webhook and by git commit status.
 
-The replicated state has a notice for each server that has yet to hear of a run. The node of the run sends it, or
-another one if that is lost.
+The replicated state holds a notice (a pending notification) for each server that has not been notified of a run yet.
+The node that executes the run sends the notice. If that node is not ready, another node sends it.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from runtime.supervision.containment import contain
 log = structlog.get_logger()
 
 PAUSES_S = (0.0, 5.0, 30.0, 120.0, 600.0)
-"""Before each attempt, unless the server asks for a longer pause."""
+"""The delay before each attempt, unless the server asks for a longer one."""
 
 
 def teller(state: State, run: PipelineRun) -> str:
-    """The node that sends the notices of a run; "" if none is ready."""
+    """Return the id of the node that sends a run's notifications, or "" if no node is ready."""
     ready = [node.id for node in state.nodes.values() if node.status is NodeStatus.READY]
     return run.node_id if run.node_id in ready else min(ready, default="")
 
@@ -40,7 +40,7 @@ class Notifier:
 
     Args:
         secret: returns the value of a secret, by namespace and name. Raises LookupError.
-        report: proposes a command until the cluster has taken it.
+        report: proposes a command, and retries until the cluster has committed it.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class Notifier:
         self._pauses_s = pauses_s
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Send the pending notifications that are assigned to this node, until cancelled."""
         served: set[str] = set()
 
         async def serve(notice_id: str) -> None:
@@ -81,13 +81,16 @@ class Notifier:
                 await self._fsm.watch.wait_until(lambda: self._fsm.state.pipeline_notices)
 
     def _due(self, notice_id: str) -> PipelineNotice | None:
-        """The notice, if this node is to send it. When a run ends, its notice is replaced."""
+        """Return the pending notice if this node must send it, otherwise None.
+
+        When a run ends, its pending notice is replaced by a new one with the same id.
+        """
         state = self._fsm.state
         due = state.pipeline_notices.get(notice_id)
         return due if due is not None and teller(state, due.run) == self._node_id else None
 
     async def _tell(self, due: PipelineNotice) -> None:
-        """Send a notice until it is taken, refused, or no longer due. A failure is in the logs."""
+        """Send a notice, retrying until it is accepted, rejected or no longer pending. Failures are logged."""
         reason = await self._send(due)
         if reason is None:
             return
@@ -101,7 +104,10 @@ class Notifier:
             await self._logs.add(due.run.id, "notice", [reason])
 
     async def _send(self, due: PipelineNotice) -> str | None:
-        """Returns why the server did not take the notice; "" if it did, and None if the notice is no longer due."""
+        """Send a notice with retries, and return the reason why delivery failed.
+
+        Returns "" on success, and None if the notice is no longer pending for this node.
+        """
         reason, asked_s = "", 0.0
         for pause_s in self._pauses_s:
             with trio.move_on_after(max(pause_s, asked_s)):
@@ -127,7 +133,11 @@ class Notifier:
         return reason
 
     def _request(self, due: PipelineNotice) -> Notice | None:
-        """None if the pipeline has the setting no more. Raises LookupError if a secret is missing."""
+        """Build the HTTP request for a notice, or return None if there is nothing to send.
+
+        That is the case if the setting was removed from the pipeline, for example. Raises LookupError if a secret is
+        missing.
+        """
         run, pipeline = due.run, self._fsm.state.pipelines.get(due.run.pipeline)
         if pipeline is None:
             return None
@@ -142,9 +152,9 @@ class Notifier:
         if (target := spec.status_config) is None or run.commit is None:
             return None
         if target.type == "gitlab" and pipeline.preview_of is not None and not run.status.ended:
-            # GitLab may not have made the request's pipeline yet, and would make another one for this status.
+            # GitLab may not have created the merge request's pipeline yet, and would create another for this status.
             return None
-        # The login for the repository may have a user before the token.
+        # The repository credentials may have the form user:token.
         token = secret(target.secret) if target.secret else secret(spec.repository_secret).rpartition(":")[2]
         if is_private_key(token):
             raise LookupError("status_config.secret: expected an access token, got an SSH key")

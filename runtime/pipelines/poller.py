@@ -1,7 +1,8 @@
-"""Looks for new commits in the repositories of pipelines that poll, begins runs for them, and reports failures.
+"""Polls the git repositories of pipelines for new commits, starts runs for them, and reports failures.
 
-The nodes with Docker divide the pipelines among them, by their names. If two nodes look at once, because one of them
-does not know yet that nodes have changed, the cluster accepts only one run.
+The pipelines are divided among the nodes that have Docker, by a hash of the pipeline's name. Two nodes may poll the
+same repository at once if one of them has not yet seen a change in the set of nodes. The cluster then accepts only one
+run.
 """
 
 from __future__ import annotations
@@ -38,26 +39,26 @@ from runtime.supervision.problems import end_problem, note_problem
 log = structlog.get_logger()
 
 _REFUSED_AGAIN_S = 600.0
-"""Refusals of a pipeline's runs count as one problem at poll intervals up to twice this."""
+"""Repeated rejections of a pipeline's runs count as one problem if it polls at most twice this far apart."""
 TICK_S = 2.0
 RETRY_S = 60.0
 ATTEMPTS = 10
-"""How often a look that was asked for is tried."""
+"""The maximum number of attempts for an explicitly requested poll."""
 FAILURES = 3
-"""So many looks in a row must fail for an alert. After a failure, the next look comes within RETRY_S."""
+"""The number of consecutive failed polls that raises an alert. A failed poll is retried within RETRY_S."""
 REPORT_S = 240.0
-"""Successful looks are recorded this rarely, because each record is an entry of the log."""
+"""The minimum interval between records of successful polls, because each record is a Raft log entry."""
 POLL_ONCE = Service("pipeline.poll", str, NOTHING, timeout_s=3.0)
-"""Has a node look at the repository of the named pipeline soon. Gitea waits 5 s for the webhook that calls it."""
+"""Asks a node to poll the named pipeline's repository soon. Gitea waits 5 s for the webhook that calls it."""
 
 
 def choose_poller(state: State, pipeline: Pipeline) -> str:
-    """Return the node that looks for the pipeline's new commits; "" if none can."""
+    """Return the id of the node that polls the pipeline's repository, or "" if no node can."""
     return _choose(_list_pollers(state), pipeline)
 
 
 def polled_by(state: State, node_id: str) -> Iterator[Pipeline]:
-    """The pipelines for which `node_id` looks for new commits."""
+    """Yield the pipelines whose repositories the node `node_id` polls for new commits."""
     able = _list_pollers(state)
     for pipeline in state.pipelines.values():
         if pipeline.poll_s is not None and _choose(able, pipeline) == node_id:
@@ -73,7 +74,11 @@ def _choose(able: Sequence[str], pipeline: Pipeline) -> str:
 
 
 def command_for(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
-    """The command that begins a run for the newest commit or tag; None if one has begun, or may build it."""
+    """Return the command that starts a run for `found`, the newest commit or tag.
+
+    Returns None if a run for it has already started, or if the latest run is in progress and has no commit yet, so that
+    it may still build this one.
+    """
     latest = runs_of(state, pipeline.name)[-1:]
     if pipeline.newest == (found.tag or found.hash) or any(
         run.commit is None and not run.status.ended for run in latest
@@ -84,7 +89,10 @@ def command_for(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeli
 
 
 class PipelinePoller:
-    """`caught_up` returns once the replica has caught up with a leader."""
+    """Polls the repositories of the pipelines that are assigned to this node, and starts runs.
+
+    `caught_up` returns once this node's copy of the cluster state has caught up with a leader.
+    """
 
     def __init__(
         self, fsm: StateMachine, tools: Tools, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
@@ -94,14 +102,14 @@ class PipelinePoller:
         self._proposer = proposer
         self._caught_up = caught_up
         self._looked_s: dict[str, float] = {}
-        # The triggers, the commit that was built last, and the newest one, which changes no file of the triggers.
+        # By pipeline, the last change that matched no trigger path: triggers, last built commit, newest commit.
         self._ignored: dict[str, tuple[PipelineTriggers, str, str]] = {}
-        # The looks that were asked for: the time of the next attempt, and the number of attempts so far.
+        # Explicitly requested polls: the time of the next attempt, and the number of attempts so far.
         self._asked: dict[str, tuple[float, int]] = {}
         self._failures: Counter[str] = Counter()
 
     async def poll_once(self, name: str) -> None:
-        """Have `run` look at a pipeline soon, also if it has no `poll_interval`."""
+        """Schedule a poll of the pipeline's repository soon, even if the pipeline has no `poll_interval`."""
         self._asked[name] = (trio.current_time(), 0)
         await trio.lowlevel.checkpoint()
 
@@ -117,7 +125,7 @@ class PipelinePoller:
             asked = [name for name, (at_s, _) in self._asked.items() if at_s <= now_s]
             async with trio.open_nursery() as nursery:
                 for name in asked:
-                    own.pop(name, None)  # Two looks at once would share a folder.
+                    own.pop(name, None)  # Two concurrent polls would share a folder.
                     nursery.start_soon(self._look_as_asked, name)
                 for name, pipeline in own.items():
                     with contained(f"pipeline {name}"):
@@ -134,18 +142,21 @@ class PipelinePoller:
             self._asked.setdefault(name, (trio.current_time() + RETRY_S, attempts + 1))
 
     async def look(self, pipeline: Pipeline) -> bool:
-        """Begin a run if there is a new commit or tag that concerns the pipeline. Returns whether that was decided."""
+        """Poll the repository, and start a run if a new commit or tag matches the pipeline's triggers.
+
+        Returns False if the poll failed or was inconclusive and should be repeated.
+        """
         try:
             repository, built = repository_of(pipeline, self._tools), pipeline.newest
             found = await repository.newest(pipeline.spec, self._tools.folder.parent)
             state = self._fsm.state
             pipeline = state.pipelines.get(pipeline.name, pipeline)
-            # A webhook builds the tag that was pushed last, which need not be the highest one.
+            # A webhook builds the most recently pushed tag, which need not be the highest tag.
             is_watched = pipeline.spec.poll_interval is not None or pipeline.is_waiting_for_webhook or not found.tag
             command = command_for(state, pipeline, found) if is_watched else None
             if command is not None and await self._concerns(pipeline, found, repository):
                 if self._fsm.state.pipelines.get(pipeline.name, pipeline).newest != built:
-                    return False  # A run has begun meanwhile, maybe for a newer commit.
+                    return False  # A run has started meanwhile, maybe for a newer commit.
                 outcome = (await self._proposer.propose(command)).outcome
                 if isinstance(outcome, Refusal):
                     log.warning("pipeline_not_begun", pipeline=pipeline.name, reason=outcome.message)
@@ -169,7 +180,7 @@ class PipelinePoller:
         if (pipeline := state.pipelines.get(name)) is None or pipeline.poll_s is None:
             return
         if error:
-            # Other words for a lasting failure, such as another duration, are worth no entry.
+            # A new message for an ongoing failure, such as a different duration, is not worth a Raft log entry.
             is_news = self._failures[name] >= FAILURES and not pipeline.poll_error
         else:
             is_news = bool(pipeline.poll_error) or abs(clock.now_s() - pipeline.seen_at_s) >= REPORT_S
@@ -177,10 +188,10 @@ class PipelinePoller:
             await try_command(self._proposer, ReportPoll(name, error[:500]))
 
     async def _concerns(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
-        """Whether files of the pipeline's paths have changed since the last commit that it has built."""
+        """Return whether files that match the pipeline's trigger paths have changed since the last built commit."""
         triggers, built = pipeline.triggers, pipeline.newest
         if not triggers.paths or not is_commit_id(built):
-            return True  # It was triggered by tags until now, or never.
+            return True  # So far the pipeline was triggered by tags, or never.
         looked = triggers, built, found.hash
         if self._ignored.get(pipeline.name) == looked:
             return False

@@ -1,4 +1,4 @@
-"""Posts notices to the servers that users have named.
+"""Posts notifications about pipeline runs (webhooks and commit statuses) to user-configured servers.
 
 Sources: GitHub's "Best practices for using the REST API" and "Rate limits for the REST API"; GitLab's "Commits API" and
 `app/services/ci/create_commit_status_service.rb`.
@@ -23,17 +23,17 @@ _LATER = (408, 425, 429)
 _MOVED = (301, 302, 307, 308)
 _MOST_REDIRECTS = 5
 _RATE_LIMIT_PAUSE_S = 60.0
-"""GitHub asks for this pause if its answer names none."""
+"""GitHub asks clients to wait this long if its rate limit response specifies no delay."""
 _LONGEST_PAUSE_S = 3600.0
-"""GitHub's limits are for an hour."""
+"""GitHub's rate limits are per hour."""
 
 
 class NotTaken(Exception):
-    """The server did not take a notice; the text says why.
+    """The server did not accept a notification. The message says why.
 
     Attributes:
-        temporary: whether it may take it later.
-        retry_after_s: the pause that it asks for.
+        temporary: whether a later attempt may succeed.
+        retry_after_s: how long the server asks the client to wait before retrying.
     """
 
     def __init__(self, reason: str, *, temporary: bool, retry_after_s: float = 0.0) -> None:
@@ -51,7 +51,7 @@ class Poster:
         self._urls = urls
 
     async def post(self, notice: Notice) -> None:
-        """Send `notice`. The status of a commit follows a repository that was renamed. Raises NotTaken."""
+        """Send `notice`. For a commit status, follow redirects to a renamed repository. Raises NotTaken."""
         try:
             ca_file = find_git_ca() if notice.server_type else None
             async with self._urls.client(timeout_s=TIMEOUT_S, ca_file=ca_file) as client:
@@ -64,9 +64,10 @@ class Poster:
 
 
 async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: str) -> httpx2.Response:
-    """Send a request with the notice's token, and follow a git server's redirects to itself. Raises NotTaken.
+    """Send a request with the notice's token, following a git server's redirects within the same server.
 
-    The client's own redirects would turn a POST into a GET, which lists the statuses and succeeds.
+    The HTTP client's own redirect handling would turn a POST into a GET, which lists the statuses and appears to
+    succeed. Raises NotTaken.
     """
     headers = {"User-Agent": "hivemind", "Content-Type": "application/json", **notice.headers}
     for _ in range(_MOST_REDIRECTS + 1):
@@ -84,7 +85,10 @@ async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: st
 
 
 async def _post_by_project_id(client: httpx2.AsyncClient, notice: Notice) -> httpx2.Response | None:
-    """Post to a project of GitLab that has moved; None if it is not found. GitLab redirects only GET requests."""
+    """Post a commit status to a GitLab project that has moved, addressing the project by its numeric id.
+
+    This is needed because GitLab redirects only GET requests. Returns None if the id cannot be determined.
+    """
     project_url, _, commit = notice.url.rpartition("/statuses/")
     answer = await _send(client, notice, "GET", project_url)
     if not answer.is_success:
@@ -97,7 +101,7 @@ async def _post_by_project_id(client: httpx2.AsyncClient, notice: Notice) -> htt
 
 
 def _check(notice: Notice, answer: httpx2.Response) -> None:
-    """Raise NotTaken unless `answer` means that the server has the notice."""
+    """Raise NotTaken unless the response `answer` means that the server has accepted the notification."""
     code, is_gitlab = answer.status_code, notice.server_type == "gitlab"
     if answer.is_success:
         if notice.server_type and answer.headers.get("content-type", "").startswith("text/html"):
@@ -107,20 +111,20 @@ def _check(notice: Notice, answer: httpx2.Response) -> None:
     if is_gitlab and code == 400 and "via :run from :running" in text:
         return  # An earlier attempt has set this status.
     pause_s = min(_LONGEST_PAUSE_S, _compute_pause_s(answer))
-    # GitLab's 409 means that another status of the commit is being set.
+    # GitLab responds with 409 while another status is being set on the same commit.
     temporary = code >= 500 or code in _LATER or (code == 403 and pause_s > 0) or (code == 409 and is_gitlab)
     raise NotTaken(f"status {code}{text and f': {text}'}", temporary=temporary, retry_after_s=pause_s)
 
 
 def _compute_pause_s(answer: httpx2.Response) -> float:
-    """Return how long the server asks to wait; 0 if it does not."""
+    """Return how long the server asks the client to wait before retrying, or 0 if it does not ask."""
     if pause_s := parse_retry_after_s(answer):
         return pause_s
     if answer.status_code not in (403, 429):
         return 0.0
     if answer.headers.get("x-ratelimit-remaining") == "0":
         try:
-            # By the server's clock, which may differ from this node's.
+            # Use the server's clock, which may differ from this node's.
             now_s = parsedate_to_datetime(answer.headers["date"]).timestamp()
             return max(1.0, int(answer.headers["x-ratelimit-reset"]) - now_s + 1)
         except (KeyError, ValueError, OverflowError):

@@ -1,4 +1,4 @@
-"""The progress of an attempt: its step, its log, and what the cluster hears of it."""
+"""Tracks one attempt of a pipeline run: records its step, writes its log, and reports to the cluster."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Progress:
     """The progress of one attempt of a pipeline run.
 
     Attributes:
-    step: the one that the attempt has reached.
+        step: the step that the attempt is currently executing.
     """
 
     def __init__(self, run: PipelineRun, tools: Tools) -> None:
@@ -36,31 +36,31 @@ class Progress:
         self._hidden: list[str] = []
 
     async def begin(self, step: str, *, commit: Commit | None = None) -> None:
-        """Raises StepFailed if the run has ended."""
+        """Report that `step` has started. Raises StepFailed if the run has ended."""
         self.step = step
         self._last.clear()
         await self._advance(commit=commit)
 
     async def tested(self, counts: CaseCounts) -> None:
-        """Report the results of all tests until now. Raises StepFailed if the run has ended."""
+        """Report the cumulative test results so far. Raises StepFailed if the run has ended."""
         await self._advance(tests=counts)
 
     async def watch(self, paths: Iterable[str], *, is_whole: bool) -> None:
-        """Report the paths that a stack's deploy has read, as for WatchStackFiles. Raises StepFailed."""
+        """Report the repository paths that a stack deploy has read (see WatchStackFiles). Raises StepFailed."""
         await self._tools.report(WatchStackFiles(self._run.pipeline, tuple(sorted(paths)), is_whole))
 
     async def report_ignored(self, file: IgnoredFile | None) -> None:
-        """Report the file that a stack's deploy ignores. Raises StepFailed."""
+        """Report which repository file, if any, a stack deploy ignores. Raises StepFailed."""
         await self._tools.report(ReportIgnoredFile(self._run.pipeline, file))
 
     async def give_way(self, newer: PipelineRun) -> None:
-        """End the run as canceled. Raises StepFailed if it has ended."""
+        """Cancel this run because the run `newer` supersedes it. Raises StepFailed if it has already ended."""
         await self._tools.report(
             CancelPipelineRun(self._run.id, f"it was still queued, and was superseded by run {newer.number}")
         )
 
     async def cancel_deploy(self, command: AdvanceStackDeploy) -> None:
-        """Cancel the stack deploy that an earlier run has left. Raises StepFailed if the cluster refuses."""
+        """Cancel a stack deploy that an earlier run left unfinished. Raises StepFailed if the cluster rejects that."""
         await self._tools.report(command)
 
     async def _advance(self, *, commit: Commit | None = None, tests: CaseCounts | None = None) -> None:
@@ -70,10 +70,13 @@ class Progress:
         )
 
     def hide(self, values: Iterable[str]) -> None:
-        """Replace these values in the log from now on, and each line of them. Very short ones stay."""
+        """Mask these secret values in the log from now on.
+
+        Each line of a multi-line value is masked separately. Very short values are not masked.
+        """
         lines = {line.strip() for value in values for line in value.splitlines()}
         lines.update(self._hidden)
-        # The longest first, since one may be part of another.
+        # Longest first, because one value may contain another.
         self._hidden = sorted((line for line in lines if len(line) >= _SHORTEST_HIDDEN), key=len, reverse=True)
 
     def without_hidden(self, text: str) -> str:
@@ -82,7 +85,7 @@ class Progress:
         return text
 
     async def show(self, lines: Sequence[str]) -> None:
-        """Add lines to the log of the step."""
+        """Append lines to the current step's log, with secrets masked."""
         shown = [self.without_hidden(line) for line in lines]
         self._last.extend(shown)
         await self._tools.logs.add(self._run.id, self.step, shown)
@@ -91,6 +94,6 @@ class Progress:
         await self.show([line])
 
     def failed(self, reason: str) -> StepFailed:
-        """The error for a step that fails, with its last lines."""
+        """Return the exception for a failure of the current step, including the step's last log lines."""
         lines = "".join(f"\n  {line[:300]}" for line in self._last if line.strip())
         return StepFailed(f"{self.step}: {reason}{lines}")

@@ -1,7 +1,7 @@
-"""Executes the runs of pipelines that the cluster has given to this node.
+"""Executes the pipeline runs that the cluster state assigns to this node.
 
-The cluster's state says which they are. After a restart, the daemon begins them again. A run that was cancelled, or
-given to another node, is ended here.
+After a restart, the daemon starts these runs again from the beginning. A run that was cancelled or reassigned to
+another node is stopped on this node.
 """
 
 from __future__ import annotations
@@ -39,13 +39,16 @@ _LONGEST_REASON = 8000
 
 
 async def record_progress(proposer: Proposer, command: AnyCommand) -> None:
-    """Store the progress of a run. Raises StepFailed if the cluster refuses it."""
+    """Record a run's progress in the cluster state. Raises StepFailed if the cluster rejects the command."""
     if isinstance(outcome := await insist(proposer, command), Refusal):
         raise StepFailed(outcome.message)
 
 
 class PipelineRunner:
-    """`caught_up` returns once the replica has caught up with a leader."""
+    """Starts and stops the pipeline runs of this node as the cluster state changes.
+
+    `caught_up` returns once this node's copy of the cluster state has caught up with a leader.
+    """
 
     def __init__(
         self,
@@ -88,13 +91,13 @@ class PipelineRunner:
                 await self._fsm.wait_for_change(pipeline_runs=runs)
 
     async def _tidy(self) -> None:
-        """Remove what runs have left behind that ended with the daemon."""
+        """Remove the files left behind by runs that were interrupted when the daemon stopped."""
         await trio.to_thread.run_sync(lambda: shutil.rmtree(self._tools.folder, ignore_errors=True))
         await trio.to_thread.run_sync(self._tools.memory.remove)
         await self._tools.logs.keep_only(frozenset(self._fsm.state.pipeline_runs))
 
     async def _tidy_engine(self) -> None:
-        """Delete the containers and volumes of attempts that have ended. The engine may have been away then."""
+        """Delete the containers and volumes of ended attempts, retrying while the container engine is unreachable."""
         if self._tools.workspaces is None:
             return None
         backoff = Backoff(first_s=1.0, last_s=60.0)
@@ -106,7 +109,7 @@ class PipelineRunner:
                 await trio.sleep(backoff.next_s())
 
     def _has_ended(self, name: str) -> bool:
-        """Whether no attempt uses the workspace `name`."""
+        """Return whether the workspace `name` is unused by all attempts that are executing."""
         return all(name != workspace.name_of(self._tools.node_id, *key) for key in self._executing)
 
     def _own_runs(self) -> dict[Key, PipelineRun]:
@@ -117,7 +120,10 @@ class PipelineRunner:
         }
 
     def _plan(self, nursery: trio.Nursery) -> dict[Key, tuple[str, Work]]:
-        """An attempt that is handed over to the leader may finish here, but does not begin again."""
+        """Return the attempts that this node should be executing, each with a label and its task.
+
+        An attempt that was handed over to the leader may finish on this node, but is not started again.
+        """
         return {
             key: (f"pipeline {run.pipeline}", partial(self._execute, run, nursery))
             for key, run in self._own_runs().items()
@@ -134,13 +140,13 @@ class PipelineRunner:
             self._executing.remove(key)
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(lambda: shutil.rmtree(folder, ignore_errors=True))
-            # In a task of its own, because this one is cancelled when the run ends.
+            # Use a separate task, because this task is cancelled when the run ends.
             nursery.start_soon(self._tidy_engine)
 
     async def _to_its_end(self, run: PipelineRun, folder: Path) -> None:
         pipeline = self._fsm.state.pipelines.get(run.pipeline)
         if pipeline is None:
-            return  # It was deleted a moment ago, with its runs.
+            return  # The pipeline and its runs were just deleted.
         log.info("pipeline_run_begins", pipeline=pipeline.name, run=run.id, attempt=run.attempt)
         reason = ""
         try:
@@ -156,7 +162,7 @@ class PipelineRunner:
             log.info("pipeline_run_failed", pipeline=pipeline.name, run=run.id, reason=reason)
         now = self._fsm.state.pipeline_runs.get(run.id)
         if not reason and now is not None and now.is_handed_over:
-            return  # The leader ends it with the deployment.
+            return  # The leader ends the run when its deployment ends.
         try:
             await self._tools.report(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))
         except StepFailed as refusal:

@@ -1,4 +1,4 @@
-"""Runs the process that deploys a stack, and copies its output to the log of the run."""
+"""Runs the subprocess that deploys a stack for a pipeline, and copies its output to the run's log."""
 
 from __future__ import annotations
 
@@ -21,9 +21,11 @@ async def run_deploy_process(
     progress: Progress,
     while_waiting: Callable[[], Awaitable[None]],
 ) -> tuple[int, str, list[str]]:
-    """Run `command`, and pass the connections of `listener` on meanwhile. `while_waiting` runs from the line WAITS on.
+    """Run the deploy subprocess `command`, forwarding the connections of `listener` to the API meanwhile.
 
-    Returns the exit code, the reason of a failure, and the paths that it has read (see READ). Raises OSError.
+    `while_waiting` is started when the process prints the marker line WAITS.
+
+    Returns the exit code, the failure reason, and the paths that the process has read (see READ). Raises OSError.
     """
     process = await trio.lowlevel.open_process(
         oom_scores.unprotected(command),
@@ -66,13 +68,16 @@ async def _send_request(stdin: trio.abc.SendStream, request: DeployRequest) -> N
         try:
             await stdin.send_all(msgspec.msgpack.encode(request))
         except trio.BrokenResourceError:
-            return  # The process has ended at its start, and its output says why.
+            return  # The process exited during startup, and its output says why.
 
 
 async def _copy_output(
     output: trio.abc.ReceiveStream, progress: Progress, waits: Callable[[], None]
 ) -> tuple[str, list[str]]:
-    """Add the output to the log in whole lines, so that secrets are found. Returns the lines of REASON and READ."""
+    """Copy the process's output to the log in complete lines, so that secrets can be found and masked.
+
+    Returns the failure reason and the paths read, which the process prints on lines prefixed with REASON and READ.
+    """
     rest, reason, paths = b"", "", list[str]()
     async for piece in output:
         *whole, rest = (rest + piece).split(b"\n")

@@ -1,4 +1,4 @@
-"""The secrets of one step: variables, and files in memory that its container mounts."""
+"""Provides secrets to a pipeline step, as environment variables or as in-memory files that it mounts."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from runtime.pipelines.tools import StepFailed
 
 
 class OpenedSecrets(Struct, frozen=True):
-    """The values of the secrets that a pipeline's steps get.
+    """The secrets of a pipeline step, ready to be passed to its container.
 
     Attributes:
-    values: all of them, as text; those that are no text are left out.
-    mounts: of the files, for the engine.
+        values: all secret values as text; bytes that are not valid text are dropped.
+        mounts: the bind mounts of the secret files, in the container engine's format.
     """
 
     values: list[str]
@@ -33,7 +33,10 @@ class OpenedSecrets(Struct, frozen=True):
 async def opened(
     secrets: Sequence[StepSecret], value_of: Callable[[str], bytes], memory: MemoryFolder, name: str
 ) -> AsyncIterator[OpenedSecrets]:
-    """The secrets, with files in the folder `name` of `memory` until the end. Raises StepFailed and OSError."""
+    """Load a step's secrets, keeping their files in the subfolder `name` of `memory` until the context exits.
+
+    Raises StepFailed and OSError.
+    """
     values: dict[str, bytes] = {}
     for secret in secrets:
         try:
@@ -70,7 +73,11 @@ def _text(name: str, value: bytes) -> str:
 
 
 def _write(folder: Path, contents: Sequence[bytes]) -> list[Path]:
-    """One file for each. Users of the machine cannot pass the folder; those of the container need not."""
+    """Write each secret to its own file in the new directory `folder`, and return the paths.
+
+    The files are world-readable, but other users of the host cannot enter the directory. Users in the container do not
+    need to, because each file is mounted separately.
+    """
     folder.mkdir(mode=0o700)
     paths = []
     for number, content in enumerate(contents):

@@ -1,4 +1,4 @@
-"""What the runs of a node share."""
+"""The dependencies that all pipeline runs on a node share, and helpers that open a pipeline's repository."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from runtime.user_urls import UserUrls
 
 
 class StepFailed(Exception):
-    """The run ends; the text says why."""
+    """A step failed, which ends the pipeline run. The message says why."""
 
 
 class Builder(Protocol):
-    """Builds images on this node: `runtime.builds.node.NodeBuilder`."""
+    """The interface for building images on this node, implemented by `runtime.builds.node.NodeBuilder`."""
 
     async def build(
         self, request: BuildRequest, context: AsyncIterator[bytes], emit: Callable[[BuildEvent], Awaitable[None]]
@@ -39,19 +39,19 @@ class Builder(Protocol):
 
 
 class Tools(Struct, frozen=True, kw_only=True):
-    """What the runs of a node share.
+    """The dependencies that all pipeline runs on a node share.
 
     Attributes:
-        memory: for the secrets of steps.
-        workspaces: None if the node's engine is not Docker on this machine.
-        architectures: returns the architectures of an image of the cluster, by namespace and name.
-        limits: returns what a container may use, by namespace.
+        memory: an in-memory folder for the secret files of steps.
+        workspaces: None if the node's container engine is not Docker on this machine.
+        architectures: returns the architectures of an image stored in the cluster, by namespace and name.
+        limits: returns the resource limits for a step's container, by namespace.
         secret: returns the value of a secret, by namespace and name. Raises LookupError.
-        report: proposes a command, and raises StepFailed if the cluster refuses it.
-        rollout: returns the deployment that goes on for the pipeline's app, or "".
-        needs_scan: returns whether security policies decide about images in a namespace.
+        report: proposes a command, and raises StepFailed if the cluster rejects it.
+        rollout: returns the deployment in progress for the pipeline's app, or "".
+        needs_scan: returns whether security policies apply to the images of a namespace.
         scan: scans an image in a namespace, and stores the result in the cluster. Raises GatewayError.
-        watch: moves with the state of the cluster.
+        watch: signals changes of the cluster state.
     """
 
     node_id: str
@@ -74,7 +74,10 @@ class Tools(Struct, frozen=True, kw_only=True):
 
 
 def repository_of(pipeline: Pipeline, tools: Tools) -> Repository:
-    """Raises CheckoutFailed if the secret with its login is missing, or does not suit the URL."""
+    """Return the pipeline's git repository, with the credentials from its secret.
+
+    Raises CheckoutFailed if the secret is missing, or is the wrong kind of credential for the URL.
+    """
     name, login = pipeline.spec.repository_secret, ""
     if name is not None:
         try:
@@ -98,7 +101,11 @@ def repository_of(pipeline: Pipeline, tools: Tools) -> Repository:
 def open_repository(
     url: str, login: str, urls: UserUrls, host_keys: Sequence[str], pin: Callable[[str], Awaitable[None]], way_out: str
 ) -> Repository:
-    """The last arguments are those of DeployKey. Raises CheckoutFailed if the login does not suit the URL."""
+    """Return the git repository at `url`, using `login` as an access token or an SSH key.
+
+    `host_keys`, `pin` and `way_out` are passed to DeployKey. Raises CheckoutFailed if `login` is the wrong kind of
+    credential for the URL.
+    """
     if parse_ssh_address(url) is None:
         if is_private_key(login):
             raise CheckoutFailed(

@@ -1,7 +1,7 @@
-"""Packs the files of a run as tar archives: for the containers of its steps, and for the image builder.
+"""Packs the files of a pipeline run as tar archives, for its step containers and for the image builder.
 
-The files come from a repository and from containers, so they are never opened by a path on the node's disk: a link
-could lead out of it.
+The files come from a repository and from containers, so they are never opened by a path on the node's disk: a symlink
+could point outside the workspace.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
 from runtime.pipelines import junit
 
 ROOT = "workspace"
-"""The directory of the repository in containers and archives."""
+"""The name of the directory that holds the repository's files, in containers and in archives."""
 PIECE_BYTES = 256 * 1024
 MOST_REPORT_BYTES = 64 * 1024 * 1024
 _TEXT_BYTES = 1024 * 1024
@@ -32,11 +32,14 @@ _MOST_LINKS = 40
 
 
 class ContextInvalid(Exception):
-    """No image can be built from the files; the text says why."""
+    """The files are not a valid build context for an image. The message says why."""
 
 
 class BuildContext(Struct, frozen=True):
-    """What the builder gets. `dockerfile` is the text of the Dockerfile, and `name` its path in the archive."""
+    """The input for the image builder: a tar archive at `path`.
+
+    `dockerfile` is the text of the Dockerfile, and `name` is the Dockerfile's path in the archive.
+    """
 
     path: Path
     name: str
@@ -44,12 +47,12 @@ class BuildContext(Struct, frozen=True):
 
 
 def name_of(node_id: str, run_id: str, attempt: int) -> str:
-    """The name of the volume with the files of an attempt."""
+    """Return the name of the volume that holds the files of one attempt of a run."""
     return f"hivemind-{node_id}-{run_id}-{attempt}"
 
 
 def pack(folder: Path, archive: Path) -> None:
-    """Write the files of a checkout to `archive`, without those of git. Raises OSError."""
+    """Write the files of a checkout to `archive`, without the ``.git`` directory. Raises OSError."""
 
     def kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
         if entry.name == f"{ROOT}/.git":
@@ -63,9 +66,9 @@ def pack(folder: Path, archive: Path) -> None:
 
 
 def unpack(archive: Path, folder: Path) -> Path:
-    """Write the files in `archive` to the new directory `folder`, and return it. Raises OSError and TarError.
+    """Extract `archive` into the new directory `folder`, and return `folder`. Raises OSError and TarError.
 
-    Links are made last, so nothing is written through one. Devices and pipes are left out.
+    Symlinks are created last, so that nothing is written through a symlink. Devices and pipes are skipped.
     """
     folder.mkdir()
     links: dict[Path, str] = {}
@@ -75,7 +78,7 @@ def unpack(archive: Path, folder: Path) -> Path:
             if top != ROOT or ".." in parts:
                 raise tarfile.TarError(f"expected a path in /{ROOT}, got {entry.name!r}")
             path = folder.joinpath(*parts)
-            # Also for links: one that is the parent of another one then cannot be made.
+            # Create parents for symlinks too: creating a symlink that is the parent of another symlink then fails.
             path.parent.mkdir(parents=True, exist_ok=True)
             if entry.issym():
                 links[path] = entry.linkname
@@ -92,7 +95,7 @@ def unpack(archive: Path, folder: Path) -> Path:
 
 
 def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext | None:
-    """Write the files in the archive `files` to `context`, except those that ``.dockerignore`` names.
+    """Copy the archive `files` to the archive `context`, without the files that ``.dockerignore`` excludes.
 
     Returns None if there is no Dockerfile. Raises ContextInvalid, OSError and TarError.
     """
@@ -114,7 +117,8 @@ def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext |
         kept = {path for path in entries if path and not rules.ignores(path)}
         kept |= {str(parent) for path in kept for parent in PurePosixPath(path).parents}
         with tarfile.open(context, "w", format=tarfile.PAX_FORMAT) as tar:
-            # Builders look at the first header to tell an archive from a Dockerfile, and know only the simplest kind.
+            # Builders distinguish an archive from a Dockerfile by the first header, and recognize only the simplest
+            # kind.
             top = tarfile.TarInfo("./")
             top.type, top.mode = tarfile.DIRTYPE, 0o755
             tar.addfile(top)
@@ -128,7 +132,7 @@ def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext |
                 if entry.islnk() and target in kept:
                     entry.linkname = target
                 elif entry.islnk():
-                    # Its file is left out under the first name, so it becomes one of its own.
+                    # The hard link's target is excluded, so store the link as a regular file.
                     entry.type, entry.size, entry.linkname = tarfile.REGTYPE, source.getmember(entry.linkname).size, ""
                 entry.name, entry.pax_headers = path, {}
                 # Steps may have run as any user. With Docker, the files of a context belong to root.
@@ -138,7 +142,7 @@ def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext |
 
 
 def _resolve(entries: Mapping[str, tarfile.TarInfo], path: str) -> str | None:
-    """Return the name of the file at `path`, following links within the archive; None if there is none."""
+    """Return the name of the file at `path`, following symlinks within the archive, or None if there is none."""
     name, parts, links = "", path.split("/"), 0
     while parts:
         name = posixpath.normpath(posixpath.join(name, parts.pop(0)))
@@ -157,7 +161,7 @@ def _read(source: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
 
 
 def reports(archive: bytes) -> Iterator[tuple[str, bytes]]:
-    """The names and contents of the XML files in an archive of the reports. Raises TarError."""
+    """Yield the name and contents of each XML file in an archive of test reports. Raises TarError."""
     with tarfile.open(fileobj=io.BytesIO(archive)) as source:
         for entry in source:
             data = source.extractfile(entry) if entry.isreg() and entry.name.lower().endswith(".xml") else None
@@ -166,7 +170,10 @@ def reports(archive: bytes) -> Iterator[tuple[str, bytes]]:
 
 
 def read_reports(archive: bytes, hide: Callable[[str], str] = str) -> tuple[list[CaseCounts], list[str]]:
-    """The results of each report, and what is wrong with others. `hide`: see `junit.read`. Raises TarError."""
+    """Parse the JUnit reports in `archive`. Return the counts of each, and a message for each invalid report.
+
+    `hide` masks secrets; see `junit.read`. Raises TarError.
+    """
     counts, problems = [], []
     for name, data in reports(archive):
         try:
@@ -177,7 +184,7 @@ def read_reports(archive: bytes, hide: Callable[[str], str] = str) -> tuple[list
 
 
 async def pieces_of(path: Path) -> AsyncIterator[bytes]:
-    """The contents of a file, piece by piece."""
+    """Yield the contents of a file in chunks."""
     async with await trio.open_file(path, "rb") as file:
         while piece := await file.read(PIECE_BYTES):
             yield piece

@@ -1,38 +1,40 @@
-"""The proxy of the apps' domains: HAProxy, configured and kept running by the daemon of each node.
+"""The reverse proxy for the apps' domains: HAProxy, configured and supervised by each node's daemon.
 
-plan       pure: the routes of a State and the replicas behind them
-config     pure: translates them into HAProxy's configuration
-encoding   pure: how values are written there
-paths      pure: which route has a path, in any spelling
-forwarded  pure: the headers that tell replicas about the client
-headers    pure: a route's own headers, and CORS
+Modules marked "pure" do no I/O.
+
+plan       pure: derives the routes, and the replicas behind them, from the cluster state
+config     pure: translates the routes into HAProxy's configuration
+encoding   pure: encodes values for that configuration
+paths      pure: matches request paths to routes, however the path is spelled
+forwarded  pure: the headers that identify the client to replicas
+headers    pure: a route's custom headers, and CORS
 rewrites   pure: rewrites paths and redirects URLs by regular expressions
 rate_limits  pure: limits the request rate of each client
-refusals   pure: finds the routes that HAProxy refuses
-login      pure: the rules of the cluster's login in front of a route
-login_tokens  pure: its tickets, codes and sessions
-login_streams  ends the open requests of logins that have ended
-auth_servers  pure: finds the replicas that a route's forward authentication asks
-forward_auth  pure: Lua that asks them about each request
-htpasswd   pure: reads files of users and hashed passwords
-apache_hashes  pure: Lua that verifies some of them
-body_limit pure: Lua that limits the size of some requests
-cut_responses  pure: Lua that keeps a response that broke off from looking complete
-durable    pure: Lua that delays the responses to writes until they are replicated; `gate` tells it when
-holding    pure: Lua and rules that hold requests while an app is interrupted
-live       pure: the commands that change servers without a reload
-assembly   makes the configuration from the State, secrets and certificates
-memo       keeps what was computed for each route from one configuration to the next
-driver     keeps HAProxy in step with the State
-ports      where it listens, and whether that is free
-haproxy    the process: starts, reloads and commands it
-workers    asks single workers about their connections
-old_workers  limits the workers that reloads leave behind
-drain      waits for the requests that a leaving replica has through any node
+refusals   pure: finds the routes whose configuration HAProxy rejects
+login      pure: the rules that require a login to the cluster before a route can be accessed
+login_tokens  pure: the tickets, codes and sessions of that login
+login_streams  closes the open requests of login sessions that have ended
+auth_servers  pure: finds the replicas that handle a route's forward authentication
+forward_auth  pure: Lua that asks those replicas to authorize each request
+htpasswd   pure: parses files of users and hashed passwords
+apache_hashes  pure: Lua that verifies Apache-specific password hashes
+body_limit pure: Lua that limits the body size of some requests
+cut_responses  pure: Lua that keeps a truncated response from looking complete
+durable    pure: Lua that delays responses to writes until they are replicated; `gate` releases them
+holding    pure: Lua and rules that hold requests while an app is briefly unavailable
+live       pure: the commands that change backend servers without a reload
+assembly   builds the configuration from the cluster state, secrets and certificates
+memo       caches per-route results from one configuration to the next
+driver     keeps HAProxy in sync with the cluster state
+ports      the ports that the proxy listens on, and whether they are free
+haproxy    starts and reloads the HAProxy process, and sends it commands
+workers    queries individual worker processes about their connections
+old_workers  limits the old worker processes that remain after reloads
+drain      waits until a stopping replica has no requests in progress through any node
 sync       waits until the proxies of all nodes have applied the state
-figures    how many requests each app got
-observer   reports whether routes work; `prober` requests them, and `route_watch` (pure) judges the responses
-pages      pure: what visitors get in place of an app
-access_log the requests themselves; `handled_request` describes one, and queries for them
-relays     connections to the API, and to replicas on other nodes where no overlay connects them
+figures    request metrics for each app
+observer   reports whether routes work; `prober` probes them, and `route_watch` (pure) evaluates the responses
+pages      pure: the pages that visitors see in place of an app
+access_log the log of individual requests; `handled_request` defines its entries and queries
+relays     forwards connections to the API, and to replicas on other nodes if there is no overlay network
 """

@@ -1,4 +1,4 @@
-"""The access log of this node's proxy: two files of limited size, with a line of JSON for each request."""
+"""The access log of this node's proxy: a current and a rotated file, with one JSON line per request."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from runtime.supervision.problems import note_problem
 log = structlog.get_logger()
 
 MAX_BYTES = 32 << 20
-"""The size from which a file is put aside. The one before it is dropped then."""
+"""The size at which the log file is rotated. Rotation discards the previously rotated file."""
 _PERIOD_S = 15.0
 _PIECE = 256 << 10
 _NO_SERVER = "<NOSRV>"
@@ -54,7 +54,7 @@ class AccessLog:
         self._before = path.with_suffix(".before")
 
     async def run(self) -> None:
-        """Keep the files short until cancelled."""
+        """Rotate the log whenever it has grown too large, until cancelled."""
         while True:
             try:
                 await trio.to_thread.run_sync(self.limit)
@@ -64,17 +64,23 @@ class AccessLog:
             await trio.sleep(_PERIOD_S)
 
     def limit(self) -> None:
-        """Put the file aside if it is long. HAProxy goes on writing at its new end. Raises OSError."""
+        """Rotate the log if it has reached MAX_BYTES, by copying and truncating it.
+
+        HAProxy keeps writing at the new end of the truncated file. Raises OSError.
+        """
         if not self._path.exists() or self._path.stat().st_size < MAX_BYTES:
             return
         with self._path.open("r+b") as now, self._before.open("wb") as before:
-            # Also the lines that are written meanwhile.
+            # Also copy the lines that are written during the copy.
             while now.tell() < os.fstat(now.fileno()).st_size:
                 shutil.copyfileobj(now, before)
             now.truncate(0)
 
     def read(self, query: RequestQuery) -> list[HandledRequest]:
-        """The newest requests of an app, the oldest of them first. Reads up to 64 MB: call it in a thread."""
+        """Return an app's most recent requests that match `query`, oldest first.
+
+        This reads up to 64 MB, so call it in a thread.
+        """
         wanted = f'"target":"{query.namespace}:{query.app}:'.encode()
         status = f'"status":{query.status}'.encode()
         found: list[HandledRequest] = []
@@ -84,7 +90,7 @@ class AccessLog:
             try:
                 request = _request(msgspec.json.decode(line, type=_Line))
             except (msgspec.DecodeError, UnicodeDecodeError):
-                continue  # it was cut off
+                continue  # The line is truncated.
             if request.ended_at_s <= query.since_s:
                 break
             found.append(request)
@@ -103,7 +109,7 @@ class AccessLog:
 
 
 def _backwards(file: int) -> Iterator[bytes]:
-    """The lines of a file, the last one first."""
+    """Yield the lines of a file in reverse order."""
     end, rest = os.fstat(file).st_size, b""
     while end > 0:
         start = max(0, end - _PIECE)

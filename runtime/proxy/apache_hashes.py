@@ -1,6 +1,8 @@
-"""Lua for HAProxy that verifies the two hashes of `htpasswd` that crypt(3) does not know. Pure.
+"""Generates Lua for HAProxy that verifies the two `htpasswd` hash formats that crypt(3) does not support.
 
-They are ``$apr1$``, the default of `htpasswd` and what most guides for nginx and Traefik show, and ``{SHA}``.
+The formats are ``$apr1$`` and ``{SHA}``. The first is the default of `htpasswd`, and appears in most guides for nginx
+and Traefik. Does no I/O.
+
 Source: Apache Portable Runtime, `crypto/apr_md5.c`.
 """
 
@@ -65,7 +67,10 @@ end)
 
 
 def script(users: Mapping[str, Iterable[User]]) -> str:
-    """Registers the fetch `lua.apache_login(TARGET)`: whether a request has the login of one of the target's users."""
+    """Return a Lua script that registers the HAProxy fetch `lua.apache_login(TARGET)`.
+
+    The fetch returns whether a request has the basic auth credentials of one of the target's users.
+    """
     tables = (
         f"[{_text(target)}]={{{','.join(f'[{_text(user.name)}]={_text(user.hash)}' for user in own)}}}"
         for target, own in users.items()
@@ -74,5 +79,5 @@ def script(users: Mapping[str, Iterable[User]]) -> str:
 
 
 def _text(value: str) -> str:
-    """A string of Lua, in which every character is its number."""
+    """Return `value` as a Lua string literal in which every byte is a numeric escape."""
     return '"' + "".join(f"\\{byte:03}" for byte in value.encode()) + '"'

@@ -1,6 +1,6 @@
-"""Makes the configuration of a node's proxy from the cluster's state, secrets and certificates.
+"""Builds the configuration of a node's HAProxy from the cluster state, secrets and certificates.
 
-With thousands of routes this takes longer than a step of the event loop may, so it runs in a worker thread.
+With thousands of routes this would block the event loop for too long, so it runs in a worker thread.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ class ThisNode(Struct, frozen=True, kw_only=True):
     """The facts about this node that the proxy's configuration needs.
 
     Attributes:
-        addresses: those at which domains are answered.
+        addresses: the addresses on which the proxy serves domains.
         api: the URL of this node's API.
-        api_socket: where the API answers its own domain; None if it does not.
-        folder: in memory, for all files of the proxy.
-        relay: the socket through which the daemon leads to a replica of another node.
+        api_socket: the socket on which the API serves its own domain; None if it does not.
+        folder: an in-memory folder for all of the proxy's files.
+        relay: returns the socket through which the daemon forwards connections to a replica on another node.
         secret: returns the value of a secret, by namespace and reference. Raises LookupError.
-        token_key: returns the key of the API's tokens. Raises Unavailable.
+        token_key: returns the key for the API's tokens. Raises Unavailable.
     """
 
     node_id: str
@@ -57,11 +57,11 @@ class Assembled(Struct, frozen=True, kw_only=True):
     """The proxy's configuration with its certificates.
 
     Attributes:
-        certificates: the contents of their files, by name.
-        relayed: the replicas that the daemon must lead to.
-        problems: why some routes refuse their clients, as pairs of domain and reason.
-        digests: by target, of its route, users and certificate: what HAProxy may refuse.
-        logins: who has access to the routes with the cluster's login.
+        certificates: the contents of the certificate files, by file name.
+        relayed: the replicas to which the daemon must forward connections.
+        problems: why some routes reject their clients, as pairs of domain and reason.
+        digests: for each target, a hash of the inputs that HAProxy may reject: route, users and certificate.
+        logins: who may access the routes that require a login to the cluster.
     """
 
     config: Config
@@ -85,14 +85,14 @@ def assemble(
     floating: tuple[str, ...] = (),
     memo: Memo | None = None,
 ) -> Assembled:
-    """Make the proxy's configuration and collect its certificates.
+    """Build the proxy's configuration and collect its certificates.
 
     Args:
-        opened: those of the two ports that can be opened.
-        overlay: this node's part of it, if it takes part.
+        opened: which of the HTTP and HTTPS ports can be opened.
+        overlay: this node's part of the overlay network; None if the node is not in it.
         bundles: the issued certificates, by their keys in the state.
-        refused: why HAProxy has refused targets, by their digests. They are left out.
-        floating: the floating addresses at which the proxy listens besides those of `node`.
+        refused: why HAProxy rejected targets, by target digest. These targets are omitted.
+        floating: the floating IP addresses on which the proxy listens in addition to the addresses of `node`.
     """
     memo = memo or Memo()
     served, certificates = _certificates(state, targets, bundles, memo)
@@ -171,7 +171,7 @@ def _prepare(
     tenant: str | None,
     overlay: LocalOverlay | None,
 ) -> tuple[RouteTarget, bytes, dict[str, dict[str, str]], list[Backend]]:
-    """Return the target with its tenant, its digest, and the results of `_addresses`."""
+    """Return the target with its tenant set, the target's digest, and the results of `_addresses`."""
     completed = target if tenant == target.tenant else replace(target, tenant=tenant)
     return completed, _digest(target, access, certificate), *_addresses(node, [target], overlay)
 
@@ -196,7 +196,7 @@ def _digest(target: RouteTarget, access: Access | None, certificate: str) -> byt
 def _certificates(
     state: State, targets: Iterable[RouteTarget], bundles: Mapping[str, PemBundle], memo: Memo
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """The file of each target's certificate, and the contents of these files."""
+    """Return the certificate file name for each target, and the contents of those files by name."""
     choice, served, files = CertificateChoice(state.certificates), dict[str, str](), dict[str, str]()
     for target in targets:
         if target.app == API:
@@ -211,7 +211,10 @@ def _certificates(
 
 
 def _make_file(key: str, bundle: PemBundle) -> tuple[str, str]:
-    """Return the name and the content of a certificate's file. An empty line would end the command that renews it."""
+    """Return the name and the contents of a certificate's PEM file.
+
+    Empty lines are removed, because they would terminate the HAProxy command that updates the certificate.
+    """
     name = f"certificate-{hashlib.blake2s(key.encode(), digest_size=8).hexdigest()}.pem"
     return name, "\n".join(line for line in f"{bundle.chain}\n{bundle.key}".splitlines() if line) + "\n"
 
@@ -229,7 +232,7 @@ def _access(node: ThisNode, target: RouteTarget) -> Access:
 def _addresses(
     node: ThisNode, targets: Iterable[RouteTarget], overlay: LocalOverlay | None
 ) -> tuple[dict[str, dict[str, str]], list[Backend]]:
-    """How the proxy reaches each replica, by target and task, and the replicas that it reaches through the daemon."""
+    """Return each replica's address, by target and task, and the replicas that need the daemon's relay."""
     relayed: list[Backend] = []
     addresses: dict[str, dict[str, str]] = {}
     groups: dict[str, Sequence[Backend]] = {}

@@ -1,7 +1,7 @@
-"""Finds the replicas that a route's forward authentication asks. Pure.
+"""Finds the replicas of the auth server that authorizes a route's requests (forward authentication).
 
-HAProxy connects from the node, which networks, tenants and network policies do not restrict. So it gets only replicas
-to which the app's own containers may connect, and never an address that a user has written.
+HAProxy connects from the node itself, so networks, tenants and network policies do not restrict it. It is therefore
+given only replicas that the app's own containers may connect to, and never an address supplied by a user. Does no I/O.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from runtime.network.routes import Backend, backend_of
 
 
 class Verifier(Struct, frozen=True, kw_only=True):
-    """The server that decides about the requests of a route.
+    """The auth server that allows or denies the requests of a route, resolved to its replicas.
 
     Attributes:
-        apps: the keys of those whose replicas it has.
+        apps: the keys of the apps that the replicas belong to.
         scheme: as in `HttpRoute`.
-        target: the path and query that the replicas get, where a route changes those of the URL.
-        problem: why it has no `backends`; "" if it only waits for healthy replicas.
+        target: the path and query to send to the replicas, if a route changes the URL's own path and query.
+        problem: why `backends` is empty; "" if the server merely has no healthy replicas yet.
     """
 
     backends: tuple[Backend, ...] = ()
@@ -39,11 +39,17 @@ class Verifier(Struct, frozen=True, kw_only=True):
 
 
 class _Unreachable(Exception):
-    """The server does not exist for the app. The text tells nothing about objects that the app cannot reach."""
+    """The auth server does not exist, or the app may not reach it.
+
+    The message reveals nothing about objects that the app cannot reach.
+    """
 
 
 def find_verifier(state: State, route: HttpRoute, server: AuthServer, sources: Sequence[Task]) -> Verifier:
-    """Return the server of `route`, as far as all of `sources`, the replicas behind the route, may connect to it."""
+    """Resolve the auth server of `route` to the replicas that all of `sources` may connect to.
+
+    `sources` are the replicas behind the route.
+    """
     sources = [task for task in sources if task.status.ip_address is not None]
     if not sources:
         return Verifier()
@@ -71,7 +77,7 @@ def _find_at_service(state: State, server: AuthServer, sources: Sequence[Task]) 
 
 
 def _choose_port(state: State, service: str, task: Task, number: int) -> int | None:
-    """Return the container port to which the port `number` of a service leads."""
+    """Return the container port that the service port `number` maps to, or None if there is none."""
     spec = state.resolve_spec(task)
     for given in state.services[service].ports:
         if given.protocol == "tcp" and given.port == number:
@@ -85,15 +91,18 @@ def _choose_port(state: State, service: str, task: Task, number: int) -> int | N
                 return port.container_port
     if any(port.protocol == "tcp" and port.container_port == number for port in spec.ports):
         return number
-    # At the address of a node, the other ports belong to other programs.
+    # If the task shares the node's address, undeclared ports belong to other programs.
     address, node = task.status.ip_address or "", state.nodes.get(task.node_id or "")
     is_shared = spec.isolation is None or address.startswith("127.") or node is None or address == node.facts.address
     return None if is_shared else number
 
 
 def _find_at_domain(state: State, server: AuthServer, own_domain: str, sources: Sequence[Task]) -> Verifier:
-    """Find the app of a route. Many apps answer 200 to any path, and would let everybody in while the server's route is
-    missing. So wildcards and the root of the guarded domain do not stand in for it."""
+    """Resolve an auth server that is specified by a domain to the app that has a route for it.
+
+    Wildcard routes and the root route of the protected domain are never used as a fallback. Many apps respond with 200
+    to any path, and would admit everyone while the auth server's own route is missing.
+    """
     domain = own_domain if server.host == OWN_HOST else server.host
     path, mark, query = server.target.partition("?")
     own_tenant = state.tenant_by_namespace.get(state.resolve_spec(sources[0]).namespace)

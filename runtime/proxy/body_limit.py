@@ -1,4 +1,7 @@
-"""Lua for HAProxy that limits requests without a Content-Length, as those of `git push`, while they arrive. Pure."""
+"""Lua for HAProxy that enforces a route's body size limit on requests without a Content-Length.
+
+Such requests, as sent by `git push`, are measured while they arrive. Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ end)
 
 
 def rules(limit_bytes: int) -> Iterator[str]:
-    """The lines of a backend whose requests have `limit_bytes` at most."""
+    """Yield the HAProxy backend lines that limit request bodies to `limit_bytes`."""
     yield f"http-request deny deny_status 413 if {{ req.body_size gt {limit_bytes} }}"
     yield f"filter lua.body_limit {limit_bytes}"
     yield 'http-error status 400 content-type text/plain string "The request is malformed, or too large.\\n"'

@@ -1,7 +1,11 @@
-"""Translates targets into the configuration of HAProxy. Pure.
+"""Compiles the apps' routes into HAProxy's configuration. Does no I/O.
 
-Nothing that users write can become configuration: every value passes through `encoding`. A route that cannot be
-written is left out alone. Its paths stay in the maps and answer 503, so that no other route gets its requests.
+A target is one route together with the replicas behind it. A guard is an access restriction on a route, such as a login
+or a list of allowed addresses.
+
+User input cannot inject configuration, because every value passes through `encoding`. If a route cannot be encoded,
+only that route is omitted. Its paths stay in the maps and respond with 503, so that no other route receives its
+requests.
 
 Sources: configuration manual of HAProxy 2.6, §2.2 (quoting), §4.2 and §7.
 """
@@ -43,42 +47,50 @@ from runtime.proxy.plan import API, PLAIN, Replica, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
 ADMITTED, REFUSED = "admitted", "refused"
-"""The ends of the names of lists with client addresses."""
+"""The file name suffixes of the lists of allowed and denied client addresses."""
 STICKY_COOKIE = "HIVEMIND_REPLICA"
 QUIET_HEADER = "X-Hivemind-Quiet"
-"""Keeps a request of the node itself out of the access log."""
+"""The header that keeps a request from the node itself out of the access log."""
 CONNECT_TIMEOUT_S = 2
 _SINGLE_CONNECT_TIMEOUT_S = 7
-"""With no other replica to try, the retries must last until the cluster has noticed a lost node."""
+"""The connect timeout for a route with a single replica.
+
+There is no other replica to try, so the retries must last until the cluster has detected a lost node.
+"""
 TUNNEL_TIMEOUT_S = 3600
 """How long a WebSocket may be idle, unless its route has a longer timeout."""
 OLD_GUARDS_S = 3600
-"""How long after a reload clients may go on under the guards of the earlier configuration."""
+"""How long after a reload existing connections may still use the previous configuration's access restrictions."""
 GUARDS = "guards.list"
-"""The file with the lines of `Config.guards`. Each worker can be asked for those that it has loaded."""
+"""The file that holds the lines of `Config.guards`. Each HAProxy worker can be asked which lines it has loaded."""
 TUNNELS = "tunnels"
-"""The table that counts the open WebSockets of each replica."""
+"""The HAProxy stick table that counts the open WebSockets of each replica."""
 _COUNT_TUNNELS = f"http-response track-sc1 srv_name table {TUNNELS} if {{ status 101 }}"
 _BUFFER_BYTES, _RESERVED_BYTES = 65536, 4096
-"""All headers of a message must fit into one buffer, beside a reserve for those that the proxy adds."""
+"""All headers of a message must fit into one buffer, with space reserved for headers that the proxy adds."""
 _MAX_HEADERS = 500
 """Over HTTP/2, each cookie counts as a header."""
 _H2_WINDOW = (".if version_before(3.1)", f"tune.h2.initial-window-size {1 << 20}", ".endif")
-"""An upload sends one window per round trip. This is Traefik's size; HAProxy 3.1 chooses a larger one without it.
+"""The HTTP/2 window size, which limits how much an upload can send per round trip.
 
-It costs no buffers in HAProxy, because unread data stays in the socket. But there it delays the later requests of the
-connection while the replica reads slowly, so it is no larger.
+The value is the same as Traefik's. HAProxy 3.1 and later choose a larger window by default.
+
+A large window costs no buffers in HAProxy, because unread data stays in the socket. But while the replica reads slowly,
+that data delays later requests on the connection, so the window is not made larger.
 """
 _MAX_WEIGHT = 256
 _WORDS = 50
-"""How many values a line has. HAProxy takes 64 words."""
+"""The maximum number of values on one configuration line. HAProxy accepts at most 64 words per line."""
 _BALANCE: Mapping[str, tuple[str, ...]] = {
     Strategy.LEAST_CONNECTIONS: ("balance leastconn",),
     Strategy.RANDOM: ("balance random",),
     Strategy.IP_HASH: ("balance source", "hash-type consistent"),
 }
 _AWAIT_HALF_CLOSED = "no option abortonclose"
-"""Clients may close their side after the request and still get the answer, where a short timeout ends the wait."""
+"""Lets a client half-close its connection after the request and still receive the response.
+
+Used only where a short timeout bounds the wait for the response.
+"""
 _KEEP_PROXY_CONNECTIONS = (
     "timeout http-keep-alive 920s",
     # Older versions also apply the client timeout between requests.
@@ -86,14 +98,20 @@ _KEEP_PROXY_CONNECTIONS = (
     "timeout client 920s",
     ".endif",
 )
-"""Cloudflare reuses an idle connection for 900 s, and responds 520 if it is closed under a request. HAProxy cannot
-set this timeout by the client's address."""
+"""Keeps idle connections open long enough for an upstream proxy.
+
+Cloudflare reuses an idle connection for 900 s, and responds with 520 if it is closed during a request. HAProxy cannot
+set this timeout per client address.
+"""
 _COMPRESSED = (
     "text/html text/plain text/css text/javascript text/xml text/csv text/markdown application/javascript"
     " application/json application/xml application/rss+xml application/atom+xml application/manifest+json"
     " application/wasm image/svg+xml"
 )
-"""Without streams of events, whose clients must get each piece at once."""
+"""The content types that are compressed.
+
+Event streams are excluded, because their clients must receive each chunk immediately.
+"""
 _LEFT_OUT = "left-out"
 _ALL_CLIENTS = Clients()
 _HOST = r"(?i)^([a-z0-9_-][a-z0-9_.-]*|\[[0-9a-f:.]+\])(:[0-9]*)?$"
@@ -107,14 +125,14 @@ _LOG = (
 
 
 class Listening(Struct, frozen=True, kw_only=True):
-    """The addresses and ports at which the proxy listens.
+    """The addresses and ports on which the proxy listens.
 
     Attributes:
-        addresses: of this node; `0.0.0.0` and `::` for all of the two versions of IP.
-        floating: further addresses, which this machine need not have.
-        http_port, https_port: None where the port cannot be opened.
-        public_https_port: to which clients of plain HTTP are redirected.
-        trusted_proxies: the ranges of proxies before this one, whose headers name the client.
+        addresses: this node's addresses; `0.0.0.0` and `::` mean all IPv4 and all IPv6 addresses.
+        floating: floating IP addresses, which need not be assigned to this machine at the moment.
+        http_port, https_port: None if the port cannot be opened.
+        public_https_port: the port to which plain HTTP clients are redirected.
+        trusted_proxies: the address ranges of upstream proxies whose headers are trusted to identify the client.
     """
 
     addresses: tuple[str, ...]
@@ -126,16 +144,16 @@ class Listening(Struct, frozen=True, kw_only=True):
 
 
 class Surroundings(Struct, frozen=True, kw_only=True):
-    """The paths and addresses that the proxy's configuration refers to.
+    """The paths, addresses and process settings of this node that the proxy's configuration refers to.
 
     Attributes:
         folder: the folder of the maps and certificates.
-        api: the URL of this node's API, which answers challenges of ACME.
-        api_socket: where the API answers its own domain; None if it does not.
-        own_address: of this node, as other nodes know it.
-        relayed: whether replicas of other nodes are reached through the daemon.
-        run_as: the user and group of the worker processes; None for those of the daemon.
-        max_connections: at the same time, of clients.
+        api: the URL of this node's API, which responds to ACME challenges.
+        api_socket: the socket on which the API serves its own domain; None if it does not.
+        own_address: this node's address as other nodes know it.
+        relayed: whether replicas on other nodes are reached through the daemon.
+        run_as: the user and group of the worker processes; None to use the daemon's.
+        max_connections: the maximum number of concurrent client connections.
     """
 
     folder: Path
@@ -148,14 +166,14 @@ class Surroundings(Struct, frozen=True, kw_only=True):
 
 
 class Access(Struct, frozen=True):
-    """Who may use a route with `basic_auth`: `users`, or nobody for the reason in `problem`."""
+    """The users who may access a route with `basic_auth`. If `problem` is set, nobody may, for that reason."""
 
     users: tuple[User, ...] = ()
     problem: str = ""
 
 
 class Server(Struct, frozen=True, kw_only=True):
-    """A replica as the proxy addresses it: `10.1.2.3:80`, or `unix@/path`."""
+    """An HAProxy backend server for one replica, with an address such as `10.1.2.3:80` or `unix@/path`."""
 
     address: str
     weight: int
@@ -170,14 +188,14 @@ class Server(Struct, frozen=True, kw_only=True):
 
 
 class Config(Struct, frozen=True, kw_only=True):
-    """A compiled configuration of HAProxy.
+    """A compiled HAProxy configuration.
 
     Attributes:
-        sections: the text of the configuration without servers, by section. Changes need a reload.
-        servers: by target and replica. They can change while the proxy runs, as can `addresses`.
-        files: the contents of the maps, by name. Changes need a reload.
-        addresses: lists of client addresses, and of the users and tokens of logins, by the names of their files.
-        left_out: the targets that answer 503, each with its `problem`.
+        sections: the configuration text without the server lines, by section. Changes require a reload.
+        servers: the backend servers, by target and replica. These and `addresses` can change without a reload.
+        files: the contents of the map files, by name. Changes require a reload.
+        addresses: lists of client addresses, and of login users and tokens, by file name.
+        left_out: the omitted targets, which respond with 503, each with its `problem`.
         targets: the other targets, without their replicas.
         certified: the names of the targets that have a certificate.
     """
@@ -192,7 +210,7 @@ class Config(Struct, frozen=True, kw_only=True):
 
     @property
     def guards(self) -> frozenset[str]:
-        """The name of each target that is served, and ``TARGET=DIGEST`` for each guard of some of its paths."""
+        """The name of each served target, plus ``TARGET=DIGEST`` for each access restriction on any of its paths."""
         return frozenset(self.files[GUARDS].split())
 
     def list_replicas(self, target: str) -> list[str]:
@@ -220,14 +238,14 @@ def compile_config(
     logins: login.Logins = login.NO_LOGINS,
     memo: Memo | None = None,
 ) -> Config:
-    """Compile routes into a configuration of HAProxy.
+    """Compile routes into an HAProxy configuration.
 
     Args:
-        served: the certificate of each target that has one, as the name of its file.
-        access: by target, for those with `basic_auth`.
-        addresses: of the replicas, by target and task.
-        clients: whom network policies let connect, by target; all where there is no entry.
-        logins: for the routes with the cluster's login.
+        served: the certificate file name of each target that has a certificate.
+        access: the allowed users of each target that has `basic_auth`.
+        addresses: the addresses of the replicas, by target and task.
+        clients: the clients that network policies allow, by target. A target without an entry allows all.
+        logins: the users and keys for routes that require a login to the cluster.
     """
     memo = memo or Memo()
     backends: list[tuple[str, str]] = []
@@ -270,7 +288,7 @@ def compile_config(
     secure = _maps(hosts, paths, lambda target: "no-route" if target.route.tls == OFF else target.name)
     maps = {"http": plain, "https": secure}
     if listening.trusted_proxies:
-        # A proxy before this one has a certificate of its own, also for the routes that have none here.
+        # An upstream proxy has its own certificate, even for routes that have none here.
         maps["proxied"] = _maps(hosts, paths, lambda target: target.name)
     guards = guard_maps(list(paths.values()))
     has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
@@ -347,11 +365,14 @@ def _compile_target(
     public_https_port: int,
     surroundings: Surroundings,
 ) -> _Compiled | str:
-    """Return a text if the target cannot be written. `logins` is None unless a route of its app has a login."""
+    """Compile one target, or return an error message if it cannot be encoded.
+
+    `logins` is None unless a route of the target's app requires a login.
+    """
     try:
         lists, checks = _client_lists(target, clients), []
         if logins is not None:
-            # The app cannot tell by which route a request has come.
+            # Strip identity headers on all routes, because the app cannot tell which route a request came through.
             checks.append(login.STRIP_IDENTITY)
             if target.route.login_groups:
                 checks += login.guard(target.name, target.route, logins, surroundings.folder, public_https_port)
@@ -366,7 +387,10 @@ def _compile_target(
 
 
 def _without_twins(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str, RouteTarget], list[RouteTarget]]:
-    """The targets that get requests by `route_key`, and the others. Of two spellings, the guarded one stays."""
+    """Deduplicate routes. Return the targets to serve, by `route_key`, and the omitted targets.
+
+    If two routes have the same path in different spellings, the one with an access restriction is kept.
+    """
     kept: dict[str, RouteTarget] = {}
     others = []
     for target in targets:
@@ -388,7 +412,10 @@ def _without_twins(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str
 def _list_guards(
     targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, Clients]
 ) -> Iterator[str]:
-    """Yield the lines of `Config.guards`. A guard also counts for the routes that would get its requests without it."""
+    """Yield the lines of `Config.guards`.
+
+    A route's access restriction is also listed for the routes that would receive its requests if it were absent.
+    """
     by_domain: dict[str, list[tuple[str, str]]] = {}
     for target in targets:
         if (route := target.route).is_guarded:
@@ -414,7 +441,7 @@ def _sections(
     checks: Sequence[str],
     ticket: str,
 ) -> list[tuple[str, str]]:
-    """The users and the backend of a target. `checks` are the rules of logins. Raises Unencodable."""
+    """Return a target's userlist and backend sections. `checks` are the login rules. Raises Unencodable."""
     name, sections = bare_name(target.name), []
     for field, problem in (*target.route.path_problems(), *target.route.rule_problems()):
         raise Unencodable(f"{field}: {problem}")
@@ -433,7 +460,7 @@ def _sections(
         rules.insert(0, holding.SKIP_IF_RESENT)
     rules[:0] = _admission(target, ticket, lists, surroundings)
     if target.app == API:
-        # URLs of the API may contain tokens, and it has an audit log of its own.
+        # API URLs may contain tokens, and the API has its own audit log.
         rules += [
             "http-request set-log-level silent",
             f"server api {server_address(f'unix@{surroundings.api_socket}')}",
@@ -449,7 +476,7 @@ def _section(title: str, lines: Iterable[str]) -> str:
 
 
 def _scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> dict[str, str]:
-    """The Lua that the routes need, by file."""
+    """Return the Lua scripts that the routes need, by file name."""
     scripts = {}
     if by_lua := {name: own for name, each in access.items() if (own := [user for user in each.users if user.by_lua])}:
         scripts[apache_hashes.FILE] = apache_hashes.script(by_lua)
@@ -459,7 +486,7 @@ def _scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> di
 
 
 _LUA_SETTINGS = (".if version_atleast(3.2)", "tune.lua.bool-sample-conversion normal", ".endif")
-"""HAProxy warns at each reload unless this is set before the scripts. They work with either value."""
+"""HAProxy warns at each reload unless this option is set before the scripts, which work with either value."""
 
 
 def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Iterable[str]) -> str:
@@ -487,12 +514,12 @@ def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Itera
             "mode http",
             "option dontlognull",
             "option http-ignore-probes",
-            # After a reload, clients may still send requests on the connections that they have.
+            # After a reload, clients may still send requests on their existing connections.
             "option idle-close-on-response",
-            # Without it, the request of a client that has left stays until the replica sends something. HAProxy 2.6
-            # ignores the option in a backend unless the frontend has it, too.
+            # Without this option, the request of a disconnected client stays open until the replica sends something.
+            # HAProxy 2.6 ignores the option in a backend unless the frontend also has it.
             "option abortonclose",
-            # Quiet connections may last for days, so only probes find a peer that has vanished.
+            # Idle connections may last for days, so only keepalive probes detect a peer that has vanished.
             *(f"option {side}tcpka" for side in ("cli", "srv")),
             *(f"{side}tcpka-{probes}" for side in ("cli", "srv") for probes in ("idle 60s", "intvl 15s", "cnt 8")),
             "option redispatch 1",
@@ -521,9 +548,9 @@ def _frontend(
     has_logins: bool,
     has_holds: bool,
 ) -> Iterator[str]:
-    """The rules for all requests: who the client is, and which target has the longest path of the domain."""
+    """Yield the frontend's rules: identify the client, and choose the target by domain and longest path."""
     folder, is_https = surroundings.folder, name == "https"
-    # Clients name no server whose address they use. They get the first certificate of the list.
+    # Clients that connect by IP address send no SNI. They get the first certificate in the list.
     strict = "" if has_addresses else " strict-sni"
     tls = f" ssl crt-list {folder}/certificates.list{strict} alpn h2,http/1.1" if is_https else ""
     for address in (*listening.addresses, *listening.floating):
@@ -533,13 +560,14 @@ def _frontend(
     yield f"log-format {quoted(_LOG)}"
     if has_holds:
         yield holding.TICKET_FORMAT
-    # An old worker lives as long as its connections. Their clients must not keep its outdated guards for that long.
+    # An old worker lives as long as its connections. Their clients must not stay under its outdated access restrictions
+    # for that long.
     yield "tcp-request session set-var(proc.current_at) date"
     yield "http-request set-var(proc.current_at) date unless { stopping }"
     yield "http-request capture req.fhdr(user-agent) len 256"
     yield f"http-request return status 421 if {{ stopping }} {{ date,sub(proc.current_at) gt {OLD_GUARDS_S} }}"
     yield _COUNT_TUNNELS
-    # Replicas must not read another domain in the request than the proxy does.
+    # Replicas must not parse a different domain from the request than the proxy does.
     odd_host = f"{{ req.fhdr_cnt(host) eq 1 }} !{{ req.fhdr(host) -m reg {quoted(_HOST)} }}"
     yield f"http-request deny deny_status 400 if {{ req.fhdr_cnt(host) gt 1 }} || {odd_host}"
     # After this upgrade, a client would send requests for any path through the tunnel.
@@ -558,7 +586,7 @@ def _frontend(
         yield from cut_responses.if_needed(*cut_responses.RULES)
     kinds = [(name, "")]
     if proxies and not is_https:
-        # The proxy before this one has decrypted some of the requests.
+        # The upstream proxy has terminated TLS for some of the requests.
         kinds = [("proxied", "{ var(txn.secure) -m bool }"), ("http", "!{ var(txn.secure) -m bool }")]
     chosen = [(f"var(txn.host),map_str({folder}/{kind}.hosts,no-route)", condition) for kind, condition in kinds]
     if has_paths:
@@ -568,7 +596,7 @@ def _frontend(
         yield from path_rules(maps, folder, has_guards=has_guards)
         chosen = [("var(txn.target)", "{ var(txn.target) -m found }")]
     for backend, condition in chosen:
-        # A proxy before this one may redirect the CA to HTTPS.
+        # An upstream proxy may redirect the CA's ACME challenge to HTTPS.
         if proxies or not is_https:
             challenge = f"{{ path_beg {CHALLENGES} }} !{{ {backend} -m end :{PLAIN} }}"
             yield f"use_backend challenges if {challenge}"
@@ -592,14 +620,20 @@ def _set_target(expression: str, *conditions: str) -> str:
 
 
 class _Maps(Struct, frozen=True):
-    """Which backend answers a request: by its domain, where that has no other path than `/`, or by domain and path."""
+    """The contents of the two map files that choose the backend for a request.
+
+    `hosts` maps by domain, for domains whose only route is `/`. `paths` maps by domain and path.
+    """
 
     hosts: str
     paths: str
 
 
 def _split_routes(routed: Mapping[str, RouteTarget]) -> tuple[dict[str, RouteTarget], dict[str, RouteTarget]]:
-    """Return the targets of `_Maps.hosts` by domain, and the others by `route_key`, which has checked the domains."""
+    """Split targets into those for `_Maps.hosts`, by domain, and the others, by `route_key`.
+
+    `route_key` has already validated the domains.
+    """
     routes_of = Counter([target.route.domain for target in routed.values()])
     hosts, paths = {}, {}
     for key, target in routed.items():
@@ -622,7 +656,7 @@ def _maps(
 
 
 def _plain_answer(target: RouteTarget, served: Mapping[str, str]) -> str:
-    """The backend that answers plain HTTP."""
+    """Return the name of the backend that handles plain HTTP requests for `target`."""
     route = target.route
     has_credentials = route.basic_auth is not None or route.login is not None
     if route.tls == OFF or route.keep_http or (route.redirect is not None and not has_credentials):
@@ -631,7 +665,10 @@ def _plain_answer(target: RouteTarget, served: Mapping[str, str]) -> str:
 
 
 def _certificates(targets: Iterable[RouteTarget], served: Mapping[str, str], folder: Path) -> str:
-    """The certificate of each domain, beginning with those of addresses. Its first target chooses it."""
+    """Return HAProxy's certificate list, with the certificates for IP addresses first.
+
+    Each domain uses the certificate of its first target that has one.
+    """
     files: dict[str, str] = {}
     for target in targets:
         if target.name in served:
@@ -652,20 +689,20 @@ def _is_address(domain: str) -> bool:
 
 
 def _ranges(acl: str, ranges: Sequence[str]) -> Iterator[str]:
-    """The lines of an ACL that holds for clients in `ranges`. Raises Unencodable."""
+    """Yield the lines of an ACL that matches clients in `ranges`. Raises Unencodable."""
     networks = [network(each) for each in ranges]
     for first in range(0, len(networks), _WORDS):
         yield f"acl {acl} src {' '.join(networks[first : first + _WORDS])}"
 
 
 def _own_answers(listening: Listening, surroundings: Surroundings) -> Iterator[tuple[str, str]]:
-    """Backends without replicas."""
+    """Yield the built-in backends that have no replicas, such as those for ACME challenges and error pages."""
     scheme, _, place = surroundings.api.partition("://")
     api = f"server api {place}" + (" ssl verify none" if scheme == "https" else "")
     port = "" if listening.public_https_port == 443 else f":{listening.public_https_port}"
     secure = [f"http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq]"]
     if port and listening.http_port != 80:
-        # Clients that name no port have found port 80 of a load balancer, which has 443, too.
+        # A client that specifies no port has reached port 80 of a load balancer, which also serves port 443.
         usual = "http-request redirect code 308 location https://%[var(txn.host)]%[pathq]"
         secure.insert(0, f"{usual} unless {{ req.hdr(host) -m sub : }}")
     waits = "This domain has no certificate yet. `hivemind domain info` says why.\\n"
@@ -685,14 +722,14 @@ def _answer(status: int, text: str) -> str:
 
 
 def _client_lists(target: RouteTarget, clients: Clients) -> dict[str, frozenset[str]]:
-    # The hash within the name is short enough for another tenant to find a path with the same one.
+    # The hash within the target's name is so short that another tenant could find a path that collides with it.
     name = hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()
     lists = {} if clients.admitted is None else {f"{name}.{ADMITTED}": clients.admitted}
     return lists | ({f"{name}.{REFUSED}": clients.refused} if clients.refused else {})
 
 
 def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[str]:
-    """Network policies do not concern programs of the node itself."""
+    """Yield the rules that enforce network policies. Requests from the node itself are exempt."""
     for name in lists:
         yield f"acl this_node src 127.0.0.0/8 ::1 {surroundings.own_address}"
         listed = f"{{ src -f {surroundings.folder}/{name} }}"
@@ -701,7 +738,7 @@ def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[
 
 
 def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundings: Surroundings) -> Iterator[str]:
-    """The first rules of a backend. Only these also apply to a request that `holding` has resent."""
+    """Yield the first rules of a backend, the only ones that also apply to a request that `holding` has resent."""
     route = target.route
     if route.hsts is not None:
         header = f"Strict-Transport-Security max-age={round(duration_s(route.hsts))}"
@@ -714,8 +751,8 @@ def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundi
     # Policies depend on the replicas, so they are checked after the wait.
     yield from _policy_rules(lists, surroundings)
     if (surroundings.relayed or route.durable_responses) and route.redirect is None:
-        # A relay has accepted the connection before it knows whether the replica does, and an idle connection may lead
-        # to a lost node. Other routes save the buffer that each repeatable request takes.
+        # A relay accepts the connection before it knows whether the replica will, and an idle connection may lead to a
+        # lost node. Other routes skip retries, which saves the buffer that each retryable request needs.
         yield "retry-on conn-failure empty-response"
         yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
         if not surroundings.relayed:
@@ -727,7 +764,10 @@ def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundi
 
 
 def _name_sticky_cookie(target: RouteTarget) -> str:
-    """Apps on one domain need a cookie each. The routes of one app share theirs."""
+    """Return the name of the sticky session cookie for the target's app.
+
+    Each app on a domain needs its own cookie. All routes of one app share a cookie.
+    """
     return f"{STICKY_COOKIE}_{hashlib.blake2s(target.app.encode(), digest_size=4).hexdigest()}"
 
 
@@ -780,7 +820,7 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         yield from cut_responses.if_needed(cut_responses.BEFORE_COMPRESSION)
     if stripped:
         yield f"http-request set-header X-Forwarded-Prefix {literal(route.stripped)}"
-        # Other spellings of the same path have another length.
+        # Other spellings of the same path have a different length.
         yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(stripped)}),ltrim(/)]"
     if route.rewrites:
@@ -799,7 +839,10 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
 
 
 def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
-    """Slow hashes are computed once for each client's credentials: a table remembers the digests of the right ones."""
+    """Yield the basic auth rules of a backend.
+
+    A table caches the digests of valid credentials, so that the slow password hash is computed only once for each.
+    """
     if access.problem:
         yield _answer(503, "The users of this address cannot be read. `hivemind domain info` says why.\\n")
         return
@@ -816,10 +859,10 @@ def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
 def list_servers(
     target: RouteTarget, addresses: Mapping[str, Mapping[str, str]], folder: Path
 ) -> dict[str, dict[str, Server]]:
-    """The servers of the target's backends, by the names of these. Raises Unencodable."""
+    """Return the servers of the target's backends, by backend name. Raises Unencodable."""
     servers = {target.name: _servers(target.replicas, target.route.scheme, addresses.get(target.name, {}))}
     if target.may_hold:
-        # As the last one, it changes after replicas were added and before any is removed.
+        # This server is listed last, so it is updated after replicas are added and before any is removed.
         servers[target.name][holding.SERVER] = Server(
             address=holding.locate_server(folder),
             weight=target.hold,
@@ -830,7 +873,7 @@ def list_servers(
         name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
         servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
     if target.route.durable_responses:
-        # On an idle connection to a lost node, a write would fail, since it may not be repeated.
+        # A write on an idle connection to a lost node would fail, because writes must not be retried.
         servers[durable.name_backend(target)] = {
             name: replace(server, reuses_connections=False) for name, server in servers[target.name].items()
         }
@@ -838,7 +881,7 @@ def list_servers(
 
 
 def _servers(replicas: Sequence[Replica], scheme: str, addresses: Mapping[str, str]) -> dict[str, Server]:
-    """Replicas without an address are left out."""
+    """Return the HAProxy server for each replica, by name. Replicas without an address are skipped."""
     largest = max((replica.weight for replica in replicas), default=1)
     options = _SERVER_OPTIONS[scheme]
     servers = {}

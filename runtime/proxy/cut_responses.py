@@ -1,13 +1,17 @@
-"""Lua that makes a response fail at its HTTP/2 client if the replica breaks it off or exceeds the timeout. Pure.
+"""Lua for HAProxy that makes an HTTP/2 client see an error when a response is truncated.
 
-HAProxy 2.6 ends such a stream like a complete one, and without a Content-Length the client cannot tell. Lua cannot
-reset a stream, but it can send the head of a second response, which clients must treat as an error
-(RFC 9113, §8.1). From 2.7 on, HAProxy resets the stream itself.
+A response is truncated if the replica aborts it or exceeds the timeout. HAProxy 2.6 ends such a stream like a complete
+one, and without a Content-Length the client cannot tell the difference. Lua cannot reset a stream, but it can send the
+headers of a second response, which clients must treat as an error (RFC 9113, §8.1). From 2.7 on, HAProxy resets the
+stream itself.
 
-Each callback is expensive, because HAProxy builds its `txn` anew. So all callbacks hide behind `false`, until a rule
-finds a response that needs them. A rule cannot reach the filter of its request, so it uncovers `http_headers` for all
-filters of its thread. HAProxy calls the filter right after the last rule, and the filter covers it again. The class
-must have all callbacks: HAProxy chooses from it which ones it ever calls.
+Each Lua callback is expensive, because HAProxy rebuilds its `txn` object for it. So all callbacks are disabled (set to
+`false`) until a rule finds a response that needs them. A rule cannot access the filter of its own request, so it
+enables `http_headers` for all filters of its thread. HAProxy calls the filter right after the last rule, and the filter
+then disables the callback again. The filter class must still define all callbacks, because HAProxy decides from the
+class which ones it will ever call.
+
+Does no I/O.
 """
 
 from __future__ import annotations
@@ -16,15 +20,15 @@ FILE = "cut_responses.lua"
 RULES = (
     "filter lua.cut_responses",
     "http-response lua.watch_response if { fc_http_major eq 2 } !{ res.fhdr(content-length) -m found } !{ status 101 }"
-    # gRPC clients miss the trailers. They would take a second head for an error of the whole connection.
+    # gRPC clients notice the missing trailers. They would treat a second set of headers as a connection error.
     " !{ res.fhdr(content-type) -m beg application/grpc }"
     # `durable` aborts responses on purpose.
     " || { fc_http_major eq 2 } { var(txn.durable_confirmed) -m found }"
     " || { fc_http_major eq 2 } { var(txn.may_lose_length) -m found }",
 )
-"""The lines of a frontend with HTTP/2. No `http-response` rule may follow them."""
+"""The configuration lines for a frontend with HTTP/2. No `http-response` rule may follow them."""
 BEFORE_COMPRESSION = "http-response set-var(txn.may_lose_length) bool(true)"
-"""The line of a backend with compression, which removes the length of a response after `RULES`."""
+"""The line for a backend with compression, which removes the Content-Length after `RULES` have run."""
 SCRIPT = """\
 local Watch = {id = "cut responses", flags = filter.FLT_CFG_FL_HTX}
 local Covered = {http_headers = false, end_analyze = false}
@@ -77,5 +81,5 @@ end)
 
 
 def if_needed(*lines: str) -> tuple[str, ...]:
-    """Return `lines` in a condition, so that only versions of HAProxy that need the script and can run it read them."""
+    """Wrap `lines` in a condition, so that only HAProxy versions that need and can run the script read them."""
     return ".if version_before(2.7) && feature(LUA)", *lines, ".endif"

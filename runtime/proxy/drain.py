@@ -1,9 +1,10 @@
-"""Waits until a replica that leaves has answered the requests that it has got through the proxy of any node.
+"""Drains a replica before it stops: waits for its HTTP requests in progress through any node's proxy.
 
-Only the proxies know which connections carry a request, so the replica's node asks all of them. WebSockets are not
-awaited: they do not end by themselves, and the app can close them in order when it gets its stop signal.
+Only the proxies know which connections carry a request, so the replica's node polls all of them. WebSockets are not
+awaited: they do not end by themselves, and the app can close them cleanly when it receives its stop signal.
 
-The last replica of a database also waits for the requests of the apps that depend on it, whose new ones are held.
+The last replica of a database also waits for the requests of the apps that depend on it. The proxies hold back new
+requests to those apps meanwhile.
 """
 
 from __future__ import annotations
@@ -23,34 +24,35 @@ from runtime.proxy.haproxy import ProxyError
 log = structlog.get_logger()
 
 FIND_BUSY = Service("proxy.busy", list[str], list[str], timeout_s=3.0)
-"""Returns those of the given tasks that are answering a request of the node's proxy."""
+"""Returns which of the given tasks are handling a request from the called node's proxy."""
 LONGEST_WAIT_S = 30.0
-"""The bound while other replicas serve, unless the app's `stop_grace_period` is longer."""
+"""The drain timeout while other replicas serve the app, unless the app's `stop_grace_period` is longer."""
 _FORGOTTEN_WAIT_S = 10.0
-"""The bound for a replica that the cluster has given up while this daemon was away."""
+"""The drain timeout for a replica that the cluster removed while this daemon was not running or connected."""
 _POLL_S = 0.25
 
 
 def choose_bound_s(state: State, task_id: str) -> float:
-    """Return how long the requests of a task that leaves are awaited; 0 if they are not."""
+    """Return the drain timeout for a stopping task, or 0 if its requests are not awaited."""
     task = state.tasks.get(task_id)
     if task is None or task.run:
         return 0.0
     app = state.apps.get(task.app)
     if app is None:
-        # A deleted app whose domain another one has taken over, as after a rename, finishes its requests.
+        # A deleted app finishes its requests if another app has taken over its domain, as after a rename.
         routes = state.resolve_spec(task).routes
         return LONGEST_WAIT_S if any(route.domain in state.apps_by_domain for route in routes) else 0.0
     grace_s = app.spec.stop_grace_period_s
     if not app.spec.routes or not app.spec.drain_timeout_s:
         return grace_s if _list_held_dependents(state, task_id) else 0.0
-    # Without another replica, the app may be down until this one has ended, and one event stream uses up any bound.
+    # Without another replica, the app may be down until this one has stopped, and a single event stream would use up
+    # any timeout.
     is_replaced = any(other.id != task_id and state.takes_traffic(other) for other in state.list_app_tasks(app.name))
     return max(grace_s, LONGEST_WAIT_S) if is_replaced else grace_s
 
 
 def _list_held_dependents(state: State, task_id: str) -> list[str]:
-    """Return the replicas whose new requests are held because the task leaves."""
+    """Return the replicas of dependent apps whose new requests are held back because this task is stopping."""
     task = state.tasks.get(task_id)
     app = None if task is None else state.apps.get(task.app)
     if app is None or (app.spec.drain_timeout is not None and not app.spec.drain_timeout_s):
@@ -62,11 +64,11 @@ def _list_held_dependents(state: State, task_id: str) -> list[str]:
 
 
 class RequestDrain:
-    """Asks the nodes for this node's leaving replicas, and answers the questions of the others.
+    """Polls all nodes for requests to this node's stopping replicas, and responds to other nodes' polls.
 
     Args:
-        find_busy: does the work of `FIND_BUSY` on this node. Raises ProxyError.
-        may_choose: whether this node's proxy may still send new requests to a task.
+        find_busy: implements `FIND_BUSY` on this node. Raises ProxyError.
+        may_choose: returns whether this node's proxy may still send new requests to a task.
     """
 
     def __init__(
@@ -89,19 +91,19 @@ class RequestDrain:
         nodes.serve(FIND_BUSY, self._answer)
 
     async def wait(self, task_id: str) -> None:
-        """Return when no proxy has a request for the task any more, or at the end of the task's bound."""
-        # The proxy went on without the daemon, and learns of the replica's end no sooner than the agent.
+        """Wait until no proxy has a request in progress for the task, or until the task's drain timeout expires."""
+        # The proxy kept running without the daemon, and learns of the replica's removal no sooner than the agent.
         is_missed = task_id not in self._get_state().tasks and self._may_choose(task_id)
         bound_s = _FORGOTTEN_WAIT_S if is_missed else choose_bound_s(self._get_state(), task_id)
         if not bound_s:
             return
         awaited = frozenset((task_id, *_list_held_dependents(self._get_state(), task_id)))
         self._waiting.append(awaited)
-        # An earlier round may have found a dependent idle before its requests were held.
+        # An earlier poll may have found a dependent replica idle before its requests were held back.
         self._asked -= awaited
         try:
             with trio.move_on_after(bound_s) as bound:
-                # HAProxy tells nobody when a request ends.
+                # HAProxy sends no notification when a request ends, so poll.
                 while (is_missed and self._may_choose(task_id)) or await self._is_busy(awaited):  # noqa: ASYNC110
                     await trio.sleep(_POLL_S)
         finally:
@@ -110,7 +112,10 @@ class RequestDrain:
             log.warning("stopped_with_open_requests", task=task_id, after_s=bound_s)
 
     async def _is_busy(self, task_ids: frozenset[str]) -> bool:
-        """One round of questions serves all replicas that wait."""
+        """Return whether any of `task_ids` has a request in progress on any node.
+
+        All draining replicas share one round of polls.
+        """
         async with self._asking:
             if not task_ids <= self._asked or trio.current_time() >= self._asked_at_s + _POLL_S:
                 asked = frozenset[str]().union(*self._waiting)
@@ -126,7 +131,8 @@ class RequestDrain:
         try:
             self._busy_by_node[node_id] = await self._nodes.call(node_id, FIND_BUSY, task_ids)
         except GatewayError as error:
-            # Its last answer stays. Without one it delays nobody: it may be off, or of an earlier version.
+            # Keep the node's last response. A node that never responded delays nothing: it may be down, or run an older
+            # version.
             log.info("requests_unknown", node=node_id, reason=str(error))
 
     async def _answer(self, task_ids: list[str]) -> list[str]:

@@ -1,7 +1,7 @@
-"""Keeps HAProxy in step with the cluster's state, from the first route to the last.
+"""Keeps this node's HAProxy configuration in sync with the routes in the cluster state.
 
-Replicas that come and go, weights and renewed certificates change while it runs. Other changes need a reload, which
-interrupts no request. The process outlives the daemon, and the next one takes it over.
+Added and removed replicas, weights and renewed certificates are applied at runtime. Other changes need a reload, which
+interrupts no request. HAProxy outlives the daemon, and the next daemon adopts the running process.
 """
 
 from __future__ import annotations
@@ -55,13 +55,13 @@ from runtime.supervision.containment import leave_out_failing, note_failures
 log = structlog.get_logger()
 
 WATCH_S = 5.0
-"""How often the driver looks whether HAProxy still runs."""
+"""Poll interval for checking that HAProxy is still running."""
 RELOAD_PAUSE_S = 1.0
-"""The shortest time between two reloads, since each leaves old workers until their clients are done."""
+"""Minimum interval between reloads. Each reload leaves old workers running until their clients finish."""
 _APPS_AT_ONCE = 50
-"""More apps are looked at in a worker thread."""
+"""If more apps than this have changed, their route targets are recomputed in a worker thread."""
 _DONE = ("New server registered", "IP changed", "port changed", "no need to change")
-"""How HAProxy answers commands that it has followed, if it says anything."""
+"""Prefixes of HAProxy's responses to successful commands. An empty response also means success."""
 _MAX_MESSAGE = 1000
 _CATCH_UP_S = 1.0
 _SYNC_S = 8.0
@@ -71,20 +71,24 @@ _LOGIN_INPUTS = ("users", "groups", "revoked_tokens", "second_factors", "cluster
 
 
 class Certificates(Protocol):
-    """The issued certificates, by their keys in the state."""
+    """Source of the issued TLS certificates, indexed by their keys in the cluster state."""
 
     async def current(self) -> Mapping[str, PemBundle]: ...
 
 
 class _Serving(Struct, frozen=True, kw_only=True):
-    """What the running workers have loaded. `certificates`: the contents of the files, by name."""
+    """The configuration that the running workers have loaded.
+
+    Attributes:
+        certificates: the contents of the certificate files, by file name.
+    """
 
     config: Config
     certificates: Mapping[str, str]
 
 
 def _files(config: Config, certificates: Mapping[str, str]) -> dict[str, str]:
-    """The contents of all files beside the configuration, by name."""
+    """Return the contents of all auxiliary files that the configuration uses, by file name."""
     lists = {name: "".join(f"{each}\n" for each in sorted(listed)) for name, listed in config.addresses.items()}
     return {**config.files, **lists, **certificates}
 
@@ -92,7 +96,7 @@ def _files(config: Config, certificates: Mapping[str, str]) -> dict[str, str]:
 def _assemble_all(
     targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]
 ) -> Assembled:
-    """Assemble `targets`, with all routes of an app closed if it causes an unexpected error."""
+    """Assemble the configuration for `targets`, closing all routes of any app that causes an unexpected error."""
 
     def assemble_apps(apps: Sequence[str]) -> Assembled:
         chosen = frozenset(apps)
@@ -110,16 +114,17 @@ def _assemble_all(
 
 
 class ProxyDriver:
-    """Keeps this node's HAProxy in line with the routes in the replicated state.
+    """Keeps this node's HAProxy in sync with the routes in the replicated state.
 
     Args:
         bind: the address of the daemon; see `addresses_of`.
         api, secret, token_key: as in `ThisNode`.
-        to_api: hands a connection for the API's domain to the API; None if this node must not serve that domain.
-        gate: confirms durable responses.
-        requests: the file of the access log.
-        local_overlay: this node's part of the overlay, if it takes part.
-        caught_up: returns when this node's replica of the state is up to date. Until then, a proxy that runs goes on.
+        to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
+        gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
+        requests: the path of the access log.
+        local_overlay: returns this node's share of the overlay network, or None if the node is not in the overlay.
+        caught_up: returns once this node's copy of the state is up to date. Until then, a running proxy is left
+            unchanged.
     """
 
     def __init__(
@@ -151,16 +156,16 @@ class ProxyDriver:
         self._table = TargetTable()
         self._memo = Memo()
         self._written: dict[str, str] = {}
-        """The contents of the files beside the configuration as this daemon has written them, by name."""
+        """The contents of the auxiliary files that this daemon has written, by file name."""
         self._touched_apps: set[str] = set()
         self._haproxy = Haproxy(folder.path, requests)
         self.figures = RequestFigures(self._haproxy)
-        """Of the requests to apps."""
+        """Metrics of the requests to apps."""
         self._old_workers = OldWorkers(self._haproxy, folder.path)
         self._login_streams = LoginStreams(self._haproxy)
         self._has_logins = False
         self._secret_names: set[str] = set()
-        """Of the secrets with the users of routes, without their namespaces."""
+        """Names, without namespaces, of the secrets that hold the routes' basic authentication users."""
         self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0], gate=gate)
         self._node = ThisNode(
             node_id=node_id,
@@ -175,7 +180,9 @@ class ProxyDriver:
         self._serving: _Serving | None = None
         self._live = LiveServers({})
         self._refused: dict[bytes, str] = {}
-        """Why HAProxy has refused targets, by `Assembled.digests`. A target is tried again when it changes."""
+        """HAProxy's reason for each rejected target, keyed by `Assembled.digests`. A target is retried when it
+        changes.
+        """
         self._held: frozenset[int] = frozenset()
         """The ports that the running proxy has open."""
         self._reload_after_s = self._again_at_s = -math.inf
@@ -185,15 +192,17 @@ class ProxyDriver:
         self._round_ended = trio.Event()
         self._is_in_round = False
         self._applied_index = -1
-        """The log index of the last state that was applied without putting off a reload."""
+        """The log index of the last state that was applied without deferring a reload."""
         self._is_taken_over = False
-        """True once no proxy runs by an earlier daemon's configuration, or the attempt to replace it has failed."""
+        """True once no proxy is running with an earlier daemon's configuration, or the attempt to replace it has
+        failed.
+        """
         self._waiting = trio.CancelScope()
         self._seen = State()
         self._overlay: LocalOverlay | None = None
         self._has_news = trio.Event()
         self.news = 0
-        """Counts the changes of `config` by which a route may have begun or ceased to exist, or to have a replica."""
+        """Counter that increases whenever `config` may have gained or lost a route, or a route's only replica."""
 
     def _touch(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
@@ -211,12 +220,12 @@ class ProxyDriver:
                 nursery.cancel_scope.cancel()
         finally:
             self._fsm.off_touch(self._touch)
-            # An error may have come in the middle of an update, so a new run loads the whole configuration.
+            # An error may have interrupted an update, so the next run loads the whole configuration.
             self._table, self._seen, self._serving, self._again_at_s = TargetTable(), State(), None, -math.inf
             self._relays.forget()
 
     async def remove(self) -> None:
-        """End HAProxy for good and remove its files, when this node has left the cluster."""
+        """Stop HAProxy permanently and remove its files. Called when this node has left the cluster."""
         async with self._updating:
             self._is_removed = True
             await self._haproxy.stop(at_once=True)
@@ -226,7 +235,10 @@ class ProxyDriver:
                 log.warning("proxy_not_removed", reason=str(error))
 
     async def _adopt(self) -> None:
-        """Take over the proxy of an earlier daemon, which knows more replicas than a state that is not up to date."""
+        """Adopt a proxy that an earlier daemon left running.
+
+        Waits for the local state to catch up first, because the proxy knows more replicas than a stale state does.
+        """
         if not await self._is_running():
             self._is_taken_over = True
             return
@@ -269,7 +281,7 @@ class ProxyDriver:
         return state.select(*_TARGET_INPUTS, *_CONFIG_INPUTS, *(_LOGIN_INPUTS if self._has_logins else ()), "secrets")
 
     async def _look_after(self) -> None:
-        """Make the next update start HAProxy again if it has ended, or reload it if there is a newer version."""
+        """Schedule a restart if HAProxy has exited, or a reload if a newer version is installed."""
         if not await self._is_running():
             log.warning("proxy_ended")
             self._forget()
@@ -288,7 +300,7 @@ class ProxyDriver:
             return True
 
     async def _find_changes(self, state: State) -> TargetChanges:
-        """Return what may have changed in the configuration since the last call."""
+        """Return the possible changes to the configuration since the last call."""
         before, self._seen = self._seen, state
         touched, self._touched_apps = self._touched_apps, set()
         apps = self._table.affected(state, touched)
@@ -304,7 +316,7 @@ class ProxyDriver:
         if differ("cluster", "nodes"):
             overlay, self._overlay = self._overlay, self._local_overlay(state, self._node.node_id)
             changed |= overlay != self._overlay
-        # Policies name other containers, whose addresses may differ.
+        # Network policies refer to other containers, whose addresses may have changed.
         changed |= bool(state.network_policies) and (bool(changes.targets) or differ("tasks"))
         changed |= self._has_logins and differ(*_LOGIN_INPUTS)
         if self._secret_names:
@@ -312,9 +324,10 @@ class ProxyDriver:
         return replace(changes, needs_full_update=True) if changed else changes
 
     async def _change_servers(self, targets: Sequence[RouteTarget]) -> bool:
-        """Change the servers of `targets` without a look at the other routes. False if that takes a whole update.
+        """Update only the servers of `targets`, ignoring other routes. Return False if a full update is needed.
 
-        It does while an update is pending or a problem is shown, and for replicas behind relays.
+        A full update is needed while an update is pending or a problem is being reported, and for replicas behind
+        relays.
         """
         serving = self._serving
         if serving is None or self._again_at_s < math.inf:
@@ -331,7 +344,7 @@ class ProxyDriver:
             config = replace(serving.config, servers={**known, **servers})
             await self._haproxy.save(await trio.to_thread.run_sync(lambda: config.text))
         except Exception as error:
-            # The whole update loads the configuration anew, and reports a lasting error with the app that causes it.
+            # The full update reloads the configuration, and reports a persistent error with the app that causes it.
             log.info("proxy_servers_not_changed", reason=str(error))
             self._serving = None
             return False
@@ -349,7 +362,7 @@ class ProxyDriver:
 
     @property
     def open_ports(self) -> frozenset[int]:
-        """The ports that HAProxy answers."""
+        """The ports that HAProxy listens on."""
         return self._held
 
     @property
@@ -358,7 +371,7 @@ class ProxyDriver:
         return None if self._serving is None else self._serving.config
 
     async def wait_news(self, seen: int) -> None:
-        """Return when `news` is no longer `seen`."""
+        """Block until the counter `news` differs from `seen`."""
         while self.news == seen:
             await self._has_news.wait()
 
@@ -375,21 +388,25 @@ class ProxyDriver:
         return self._haproxy.is_alive()
 
     def end_keep_alives(self) -> None:
-        """Reload soon, after which the old workers close each connection of a client after its next response."""
+        """Request a reload, which makes the old workers close each client connection after its next response."""
         self._wants_reload = True
         self._waiting.cancel()
 
     def may_choose(self, task_id: str) -> bool:
-        """Return whether this proxy may send new requests to a replica. One that an earlier daemon left may to any."""
+        """Return whether this proxy may send new requests to the given replica.
+
+        A proxy that an earlier daemon left running is assumed to send requests to any replica.
+        """
         if self._serving is None:
             return bool(self._held) or not self._is_taken_over
         return any(task_id in servers for servers in self._serving.config.servers.values())
 
     async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
-        """Return those of the replicas that are answering a request of this proxy. Raises ProxyError.
+        """Return the replicas among `task_ids` that are handling a request from this proxy. Raises ProxyError.
 
-        Replicas whose route has gone to another app count until the reload, since they get its requests until then.
-        All count while the proxy lags behind the state, because it may not hold their requests yet.
+        A replica whose route has moved to another app counts as busy until the reload, because it gets the route's
+        requests until then. While the proxy lags behind the state, all replicas count as busy, because the proxy may
+        not be queueing their requests yet.
         """
         if self._held and not await self._catch_up():
             return sorted(task_ids)
@@ -400,19 +417,19 @@ class ProxyDriver:
         return sorted(busy.intersection(task_ids))
 
     async def sync(self) -> bool:
-        """Wait briefly until the proxy has applied the present state, with any reload, and return whether it has."""
+        """Wait briefly for the proxy to apply the current state, including any reload. Return whether it did."""
         index = self._fsm.watch.index
         if not self._fsm.state.apps_by_domain:
             return True
         with trio.move_on_after(_SYNC_S):
-            # The last entries may concern no route, and then begin no round.
+            # The latest log entries may affect no route, in which case they would not start an update round.
             self._waiting.cancel()
             while self._applied_index < index:
                 await self._round_ended.wait()
         return self._applied_index >= index
 
     async def _catch_up(self) -> bool:
-        """Wait briefly until the proxy follows the current tasks, and return whether it does."""
+        """Wait briefly for the proxy to reflect the current tasks. Return whether it does."""
         with trio.move_on_after(_CATCH_UP_S) as wait:
             if self._is_in_round:
                 await self._round_ended.wait()
@@ -421,7 +438,7 @@ class ProxyDriver:
         return not wait.cancelled_caught
 
     async def _update(self, state: State, nursery: trio.Nursery) -> None:
-        """Bring HAProxy in step with `state`, and report what keeps it from answering."""
+        """Sync HAProxy with `state`, and report any unserved domains as a node condition."""
         self._again_at_s = math.inf
         targets = self._table.targets
         self._has_logins = any(target.route.login_groups for target in targets)
@@ -446,7 +463,10 @@ class ProxyDriver:
             self._backoff.reset()
 
     async def _serve(self, state: State, targets: tuple[RouteTarget, ...], nursery: trio.Nursery) -> dict[str, str]:
-        """Return why domains are not answered, as in `NodeCondition.domains`. Raises ProxyError, OSError."""
+        """Apply `targets` to HAProxy, and return the reasons for any domains that cannot be served.
+
+        The result has the format of `NodeCondition.domains`. Raises ProxyError or OSError.
+        """
         find_program()
         folder = await trio.to_thread.run_sync(self._folder.open)
         settings = section_of(state.settings, DomainSettings)
@@ -492,11 +512,14 @@ class ProxyDriver:
     async def _find_refused(
         self, targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], Assembled]
     ) -> dict[str, str]:
-        """Why HAProxy refuses targets, by their names; empty if it also refuses a configuration without any."""
+        """Return HAProxy's error for each target that it rejects, by target name.
+
+        The result is empty if HAProxy also rejects a configuration with no targets.
+        """
 
         async def check(some: Sequence[RouteTarget]) -> str:
             trial = await trio.to_thread.run_sync(assemble_some, some)
-            # A running proxy reads its files only at a reload, before which all are written again.
+            # A running proxy reads its files only on reload, and all files are rewritten before a reload.
             await trio.to_thread.run_sync(self._write, _files(trial.config, trial.certificates))
             try:
                 await self._haproxy.check(trial.config.text)
@@ -507,7 +530,7 @@ class ProxyDriver:
         return {} if await check(()) else await find_refused(targets, check)
 
     async def _ports_to_open(self, settings: DomainSettings) -> tuple[frozenset[int], list[str]]:
-        """The ports that are free or held by the proxy already, and why the others are closed."""
+        """Return the ports that are free or already open in the proxy, and the reasons why the others are not."""
         opened, problems = set[int](), list[str]()
         for port in (settings.http_port, settings.https_port):
             try:
@@ -527,7 +550,7 @@ class ProxyDriver:
         return frozenset(opened), problems
 
     def _list_floating(self, state: State, ports: Set[int], problems: list[str]) -> tuple[str, ...]:
-        """Return the floating addresses that need sockets of their own. Those that are taken add to `problems`."""
+        """Return the floating addresses that need their own sockets. Report any that are in use in `problems`."""
         usable = []
         for address in list_uncovered(state, self._node.addresses):
             try:
@@ -541,11 +564,14 @@ class ProxyDriver:
         return tuple(usable)
 
     async def _apply(self, config: Config, certificates: Mapping[str, str]) -> None:
-        """Change the running proxy, or reload it: again only after a pause, for which `_again_at_s` is set."""
+        """Apply `config` through runtime commands if possible, and otherwise reload HAProxy.
+
+        If the last reload was too recent, the reload is deferred by setting `_again_at_s`.
+        """
         serving = self._serving
         if serving is not None:
             needs_reload = self._live.needs_reload(config.servers)
-            # A route leads to its new app only after the reload. Until then, the old one answers while it drains.
+            # A route reaches its new app only after the reload. Until then, the old app serves it while draining.
             self._live.handed_over = list_handed_over(self._live.present, config.servers)
             deferred = self._live.handed_over | self._list_held_until_reload(serving.config, config)
             targets = [name for name in self._live.present if name not in deferred]
@@ -562,7 +588,7 @@ class ProxyDriver:
                 return
             if trio.current_time() < self._reload_after_s:
                 self._again_at_s = self._reload_after_s
-                # The workers have the new lists already, so later commands must start from those.
+                # The workers already have the new address lists, so later commands must be computed from them.
                 lists = {name: config.addresses.get(name, each) for name, each in serving.config.addresses.items()}
                 self._serving = replace(serving, config=replace(serving.config, addresses=lists))
                 return
@@ -576,7 +602,7 @@ class ProxyDriver:
         await self._old_workers.limit()
 
     def _list_held_until_reload(self, before: Config, after: Config) -> set[str]:
-        """Return the targets whose held requests need the new rules, such as the network policies of new replicas."""
+        """Return the targets whose queued requests must wait for new rules, such as new replicas' network policies."""
         old, new = dict(before.sections), dict(after.sections)
         return {
             name
@@ -586,7 +612,7 @@ class ProxyDriver:
         }
 
     def _address_changes(self, config: Config) -> Iterator[str]:
-        """The commands that change `Config.addresses`. They are written to files before the next reload."""
+        """Yield the runtime commands that update `Config.addresses`. The files are written before the next reload."""
         assert self._serving is not None
         for name, before in self._serving.config.addresses.items():
             now = config.addresses.get(name, before)
@@ -595,7 +621,7 @@ class ProxyDriver:
 
     def _write(self, files: Mapping[str, str]) -> None:
         folder = self._folder.path
-        # A reload with thousands of certificates would write them all.
+        # Skip unchanged files, or each reload could rewrite thousands of certificates.
         written, self._written = self._written, {}
         for name, content in files.items():
             if written.get(name) != content or not os.path.exists(f"{folder}/{name}"):
@@ -606,11 +632,12 @@ class ProxyDriver:
                 path.unlink(missing_ok=True)
 
     async def _command_all(self, commands: Iterable[str], changed: Sequence[str]) -> None:
-        """Send commands to all workers: old ones may still get requests. Raises ProxyError.
+        """Send commands to all workers, since old workers may still receive requests. Raises ProxyError.
 
-        Most versions refuse to change the servers of an old worker, so it resends the requests for `changed` targets.
+        Most HAProxy versions refuse to change the servers of an old worker, so old workers are told to resend the
+        requests for `changed` targets.
         """
-        # Reading `commands` updates `_live`.
+        # Iterating over `commands` updates `_live`.
         not_held = [target for target in changed if not self._live.is_held(target)]
         commands = list(commands)
         if not commands:
@@ -636,7 +663,7 @@ class ProxyDriver:
                 self._serving = None
                 raise ProxyError(f"haproxy refuses `{command}`: {answer}")
             for worker in others:
-                # It may not know the target.
+                # Ignore the response: an old worker may not know the target.
                 await self._haproxy.ask(f"@!{worker} {command}")
 
     async def _delete_unused(self) -> None:
@@ -645,7 +672,7 @@ class ProxyDriver:
                 del self._live.left[target][replica]
 
     async def _renew(self, before: Mapping[str, str], certificates: Mapping[str, str]) -> None:
-        """Load changed certificates of the same files. Raises ProxyError."""
+        """Load renewed certificates into the running worker, under their existing file names. Raises ProxyError."""
         for name, content in certificates.items():
             if before.get(name) == content:
                 continue

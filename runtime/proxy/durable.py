@@ -1,10 +1,13 @@
-"""Lua for HAProxy that delays the successful responses to writes until the daemon confirms them. Pure.
+"""Generates the HAProxy Lua script for durable responses. Does no I/O.
 
-A byte of such a response leaves only after a confirmation that was requested after the byte had arrived, because some
-apps send the head first and write later. Of a large response, only the head and the last `_TAIL_BYTES` wait.
+With durable responses, a successful response to a write is delayed until the daemon confirms that the write is
+replicated. A byte of such a response is sent only after a confirmation that was requested after the byte arrived,
+because some apps send the headers first and write later. For a large response, only the headers and the last
+`_TAIL_BYTES` are delayed.
 
-An action holds the head, and can still replace it with an error. A filter holds the rest, and can only abort. A filter
-costs time in every request of its backend, so writes have a twin of the route's backend. `gate` is the daemon's side.
+A Lua action holds the headers, and can still replace them with an error. A Lua filter holds the body, and can only
+abort. A filter slows every request of its backend, so writes use a separate copy of the route's backend. The module
+`gate` implements the daemon's side.
 """
 
 from __future__ import annotations
@@ -19,12 +22,13 @@ from runtime.proxy.plan import RouteTarget
 FILE = "durable.lua"
 MAP = "durable.map"
 SOCKET = "relays/durable"
-"""Within the proxy's folder."""
+"""The daemon's confirmation socket, relative to the proxy's directory."""
 TIMEOUT_S = 55
 """How long a response waits for the daemon, which may be restarting."""
 SKIP_RETRY_IF_BUSY = "http-request disable-l7-retry if { be_sess_rate gt 1000 }"
-"""To repeat a read, HAProxy copies its buffer, which costs a fifth of the highest rate. But on a busy route, no
-connection stays idle for longer than a request takes, so a read on one fails like those that were in progress.
+"""Disables retries on busy routes. To retry a read, HAProxy copies its buffer, which costs a fifth of peak throughput.
+On a busy route, no connection stays idle for longer than a request takes, so a read that fails on an idle connection is
+no different from the requests that were in progress.
 """
 _SUFFIX = ":writes"
 _TAIL_BYTES = 16384
@@ -174,19 +178,22 @@ def write_map(targets: Iterable[RouteTarget]) -> str:
 
 
 def write_choice(target: str, condition: str, folder: Path) -> str:
-    """Return the frontend's rule for writes. `target` is the expression for the usual backend under `condition`."""
+    """Return the frontend rule that sends writes to the target's write backend.
+
+    `target` is the HAProxy expression that selects the normal backend when `condition` holds.
+    """
     twin = f"{target},map_str({folder}/{MAP})"
     return f"use_backend %[{twin}] if !{{ method GET HEAD OPTIONS TRACE }} {{ {twin} -m found }} {condition}".rstrip()
 
 
 def write_rules(target: RouteTarget) -> Iterator[str]:
-    """Yield the lines that the twin has before those of the target's own backend. Raises Unencodable."""
+    """Yield the extra lines that precede the normal backend's lines in the write backend. Raises Unencodable."""
     # The response to a resent request was confirmed where that request arrived.
     namespace, is_success = bare_name(target.namespace), f"{{ status 200:399 }} !{WAS_RESENT}"
     yield f"filter lua.durable_body {namespace}"
-    # Behind a filter, the kernel would wait 200 ms for more data after each piece of a stream.
+    # Behind a filter, the kernel would otherwise wait 200 ms for more data after each chunk of a stream.
     yield "option http-no-delay"
-    # From the connection to the replica on, so without the time for which the request was held.
+    # Measured from the connection to the replica, so the time that the request was queued is excluded.
     yield "http-response set-var-fmt(txn.durable_age_ms) %Tr"
     yield f"http-response lua.durable_head {namespace} if {is_success}"
     # Not 503, which would tell clients that the app has not seen the request.

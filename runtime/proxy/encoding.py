@@ -1,4 +1,4 @@
-"""Encodes values for HAProxy's configuration, maps, lists and commands. Pure.
+"""Encodes values safely for HAProxy's configuration, maps, lists and runtime commands. Does no I/O.
 
 Every function raises `Unencodable` for a value that HAProxy would read as something else.
 Source: configuration manual of HAProxy 2.6, §2.2 (quoting) and §8.2.4 (formats).
@@ -15,37 +15,37 @@ _ADDRESS = re.compile(r"[0-9A-Fa-f.:]+:[0-9]{1,5}|unix@/[A-Za-z0-9_./-]+")
 
 
 class Unencodable(ValueError):
-    """A value cannot be written. The text says what was expected."""
+    """A value cannot be safely written for HAProxy. The message says what was expected."""
 
 
 def quoted(text: str) -> str:
-    """Encode `text` as one word of the configuration. An empty word would end the line's arguments."""
+    """Quote `text` as one configuration word. Empty text is rejected, since it would end the argument list."""
     if not text or _CONTROL.search(text):
         raise Unencodable(f"expected a text without control characters, got {text[:100]!r}")
     return "'" + text.replace("'", "'\\''") + "'"
 
 
 def literal(text: str) -> str:
-    """Encode `text` as one word where HAProxy expects a format."""
+    """Quote `text` as one word for a position where HAProxy expects a format string, escaping `%`."""
     return quoted(text.replace("%", "%%"))
 
 
 def bare_name(text: str) -> str:
-    """Check the name of a backend, server or domain. Maps, lists and commands have no quotes."""
+    """Validate and return a backend, server or domain name. Maps, lists and commands do not support quoting."""
     if not _NAME.fullmatch(text):
         raise Unencodable(f"expected a name of letters, digits, . _ and -, got {text[:100]!r}")
     return text
 
 
 def server_address(text: str) -> str:
-    """Check ``ADDRESS:PORT`` or ``unix@/PATH``."""
+    """Validate and return a server address of the form ``ADDRESS:PORT`` or ``unix@/PATH``."""
     if not _ADDRESS.fullmatch(text):
         raise Unencodable(f"expected the address and port of a replica, got {text[:100]!r}")
     return text
 
 
 def network(text: str) -> str:
-    """Encode a range of addresses. Python allows any text as the zone of an IPv6 address; HAProxy allows no zone."""
+    """Normalize a CIDR range. IPv6 zones are rejected: Python accepts any text there, and HAProxy none."""
     try:
         if "%" not in text:
             return str(ipaddress.ip_network(text, strict=False))
@@ -55,9 +55,10 @@ def network(text: str) -> str:
 
 
 def path_key(domain: str, path: bytes, *, exact: bool) -> str:
-    """Encode the key of a decoded path in a map. The key of a wildcard begins with a dot.
+    """Return the HAProxy map key for a domain and a URL-decoded path.
 
-    Paths are hexadecimal, so that any byte stays data. The keys of requests end with a dot, as exact keys do.
+    The key of a wildcard domain begins with a dot. Paths are hex-encoded, so that no byte is read as syntax. Keys for
+    exact paths end with a dot, as do the lookup keys of requests.
     """
     whole = (path if exact else path.rstrip(b"/")) + b"/"
     return f"{bare_name(domain).removeprefix('*')}/{whole.hex().upper()}{'.' if exact else ''}"

@@ -1,6 +1,6 @@
-"""How many requests each app and each replica got, from the counters of HAProxy's workers.
+"""Per-app and per-replica request metrics, collected from the counters of HAProxy's workers.
 
-Each worker counts on its own and forgets its counts when it ends, so the totals are kept here. Source: management
+Each worker counts separately and loses its counts when it exits, so the totals are accumulated here. Source: management
 manual of HAProxy 2.6, §9.1.
 """
 
@@ -22,19 +22,19 @@ from runtime.proxy.plan import app_of
 
 CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 _BACKENDS_AND_SERVERS = 2 | 4
-"""The types of objects in `show stat`."""
+"""Bit mask of the object types to request from `show stat`."""
 _BACKEND = "BACKEND"
 _Key = TypeVar("_Key", str, tuple[str, str])
 _COLUMNS = ("pxname", "svname", *(f"hrsp_{name}" for name in CLASSES), "rtime", "bin", "bout")
 
 
 class Requests(Struct, frozen=True, kw_only=True):
-    """The requests that this node has led to an app or a replica.
+    """Metrics of the requests that this node has proxied to an app or a replica.
 
     Attributes:
-        answers: their number by the class of the status, in the order of CLASSES.
-        response_s: the time from the requests to the answers, in total.
-        received_bytes, sent_bytes: from and to clients.
+        answers: the number of responses per status class, in the order of CLASSES.
+        response_s: the sum of the response times.
+        received_bytes, sent_bytes: bytes received from and sent to clients.
     """
 
     answers: tuple[int, ...] = (0,) * len(CLASSES)
@@ -56,12 +56,13 @@ class Requests(Struct, frozen=True, kw_only=True):
 
 
 class Totals(Struct, frozen=True):
-    """Since the daemon's start.
+    """Request metrics accumulated since the daemon started.
 
     Attributes:
-        apps: by namespace and bare name of each app with a domain. The proxy's own answers count, too.
-        replicas: by task, of those that the proxy knows now.
-        routes: by the name of each target. These and `apps` are without the node's own probes.
+        apps: by namespace and unqualified name, for each app with a domain. Includes responses that the proxy generated
+            itself.
+        replicas: by task ID, for the replicas that the proxy currently knows.
+        routes: by target name. Both `routes` and `apps` exclude the node's own probes.
     """
 
     apps: Mapping[tuple[str, str], Requests] = {}
@@ -70,8 +71,10 @@ class Totals(Struct, frozen=True):
 
 
 class _Row(Struct, frozen=True):
-    """The counters of a target, or of one of its replicas, in one worker. `mean_response_s` is that of the last 1,024
-    requests."""
+    """One worker's counters for a route target or for one of its replicas.
+
+    `mean_response_s` is the mean over the last 1,024 requests.
+    """
 
     answers: tuple[int, ...]
     mean_response_s: float
@@ -88,7 +91,7 @@ class _Row(Struct, frozen=True):
 
     def since(self, before: _Row) -> Requests:
         if self.received_bytes < before.received_bytes:
-            before = _NOTHING  # the replica was removed meanwhile, and is back
+            before = _NOTHING  # the replica was removed and added again, which reset its counters
         answers = tuple(new - known for new, known in zip(self.answers, before.answers, strict=True))
         return Requests(
             answers=answers,
@@ -101,14 +104,14 @@ class _Row(Struct, frozen=True):
 _NONE = Requests()
 _NOTHING = _Row((0,) * len(CLASSES), 0.0, 0, 0)
 _Worker = Mapping[tuple[str, str], _Row]
-"""By target, and by replica or `_BACKEND`."""
+"""One worker's counters, keyed by target and by replica (or `_BACKEND` for the whole target)."""
 
 
 class RequestFigures:
-    """Reads the proxy's counters of requests.
+    """Reads and accumulates the proxy's request counters.
 
     Attributes:
-        totals: as last read.
+        totals: the totals as of the last read.
     """
 
     def __init__(self, haproxy: Haproxy) -> None:
@@ -117,19 +120,19 @@ class RequestFigures:
         self._reading = trio.Lock()
         self._read_s = -math.inf
         self._probes: dict[str, list[int]] = {}
-        """The probes that were not taken out of the counts yet, by target and as in `Requests.answers`."""
+        """Probes not yet subtracted from the counts, by target, in the format of `Requests.answers`."""
         self.totals = Totals()
 
     def note_probe(self, target: str, status: int) -> None:
-        """Note that a request of the node itself has got `status`, so that it does not count as a visitor's."""
+        """Record that the node's own probe received `status`, so that it is not counted as a client request."""
         if 1 <= status // 100 <= len(CLASSES):
             self._probes.setdefault(target, [0] * len(CLASSES))[status // 100 - 1] += 1
 
     async def read(self, *, max_age_s: float = 0.0) -> Totals:
-        """Bring `totals` up to date, unless they are younger than `max_age_s`, and return them.
+        """Refresh `totals`, unless they are newer than `max_age_s`, and return them.
 
-        If HAProxy does not answer, they stay. To be called before each reload, too: old workers may end soon, and their
-        counts with them.
+        If HAProxy does not respond, the totals are unchanged. Also call this before each reload, since old workers may
+        exit soon afterwards and lose their counts.
         """
         async with self._reading:
             if trio.current_time() - self._read_s < max_age_s:
@@ -141,14 +144,15 @@ class RequestFigures:
                 answers = {worker: await self._ask(worker) for worker in workers}
             except ProxyError:
                 return self.totals
-            # A worker that is about to end may not answer. What it has counted stays.
+            # A worker that is about to exit may not respond. Keep its previous counts.
             known = self._before or {}
             now = {worker: rows for worker, found in answers.items() if (rows := found or known.get(worker))}
-            # What a proxy had counted before this daemon's start is no request of the last seconds.
+            # Requests that a proxy counted before this daemon started must not appear as recent requests.
             before, self._before = self._before, now
             self.totals = _continued(self.totals, now if before is None else before, now, self._probes)
             self._read_s = trio.current_time()
-            # A probe that had ended before this reading is in it, or never will be. A later one may be in the next.
+            # A probe that ended before this read is either included in it or lost. A later probe may appear in the next
+            # read.
             self._probes = {key: counts for key, counts in self._probes.items() if any(counts) and key not in earlier}
             return self.totals
 
@@ -160,7 +164,7 @@ class RequestFigures:
 def _continued(
     totals: Totals, before: Mapping[int, _Worker], now: Mapping[int, _Worker], probes: Mapping[str, list[int]]
 ) -> Totals:
-    """`totals` and what the workers have counted since `before`, without `probes`, which are used up."""
+    """Return `totals` plus the workers' counts since `before`, minus `probes`, which are consumed."""
     apps, replicas, routes = dict[tuple[str, str], Requests](), dict[str, Requests](), dict[str, Requests]()
     for worker, rows in now.items():
         known = before.get(worker, {})
@@ -181,7 +185,7 @@ def _continued(
 
 
 def _without(requests: Requests, probes: list[int]) -> Requests:
-    """Take `probes` out of `requests`, and as many out of `probes`."""
+    """Return `requests` minus `probes`, and reduce `probes` in place by the amounts subtracted."""
     taken = [min(pair) for pair in zip(requests.answers, probes, strict=True)]
     probes[:] = [count - less for count, less in zip(probes, taken, strict=True)]
     if sum(taken) == requests.count:
@@ -191,13 +195,13 @@ def _without(requests: Requests, probes: list[int]) -> Requests:
 
 
 def _add(found: dict[_Key, Requests], totals: Mapping[_Key, Requests], key: _Key, new: Requests) -> None:
-    """Add `new` to the figures of `key` in `found`, which begin with those in `totals`."""
+    """Add `new` to `found[key]`, which starts from the value in `totals`."""
     total = found.get(key) or totals.get(key, _NONE)
     found[key] = total if new is _NONE else total.plus(new)
 
 
 def parsed(answer: str) -> _Worker | None:
-    """The counters in an answer to `show stat`; None if it is something else, as after the worker's end."""
+    """Parse the counters in a `show stat` response. Return None for other output, as after the worker exits."""
     names, *lines = answer.removeprefix("# ").splitlines() or [""]
     rows: dict[tuple[str, str], _Row] = {}
     # Most routes have had no request since the last reload.
@@ -206,7 +210,7 @@ def parsed(answer: str) -> _Worker | None:
         places = list(map(names.split(",").index, _COLUMNS))
         pick_key, pick_texts, last = itemgetter(*places[:2]), itemgetter(*places[2:]), max(places)
         for line in lines:
-            # Only the results of health checks could be quoted, and no server has any.
+            # A plain split is safe: only health check results could be quoted, and no server has health checks.
             cells = line.split(",", last + 1)
             key, texts = pick_key(cells), pick_texts(cells)
             if (row := by_texts.get(texts)) is None:

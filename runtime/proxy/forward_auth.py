@@ -1,9 +1,10 @@
-"""Lua for HAProxy that asks another server about each request, and the sections that lead it there. Pure.
+"""Generates the HAProxy Lua script and configuration sections for forward authentication. Does no I/O.
 
-The script connects to a socket of HAProxy itself, so that the server's replicas are balanced, retried and changed
-without a reload like any others. A request passes only if the script has set a variable, so every error refuses it.
+The script asks an authentication server (the verifier) whether to allow each request. It connects through a socket of
+HAProxy itself, so the verifier's replicas are load-balanced, retried and updated without a reload like any others. A
+request passes only if the script has set a variable, so any error denies it.
 
-Sources: the middleware ForwardAuth of Traefik 3.7, and the template of ingress-nginx.
+Sources: the ForwardAuth middleware of Traefik 3.7, and the template of ingress-nginx.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from runtime.proxy.plan import RouteTarget
 FILE = "forward_auth.lua"
 FRONTEND = "verifiers"
 TIMEOUT_S = 30
-"""How long the server may be silent, as in Traefik."""
+"""Inactivity timeout for the authentication server. The value matches Traefik's."""
 _SOCKET = "verifiers.sock"
 _CHOICE = "x-hivemind-verifier"
-"""The header by which the script names a backend, and by which it tells the server's responses from HAProxy's."""
+"""Header that the script uses to select a backend, and to distinguish the server's responses from HAProxy's."""
 CLIMBS = r"(?i)(/|%2f|%5c|\\)([.]|%2e){1,2}($|[/;\\]|%2f|%5c)"
 _REPLY_BYTES = 56_000
-"""A reply of Lua must fit into one buffer of HAProxy."""
+"""A reply built in Lua must fit into one HAProxy buffer."""
 _LUA = """
 local OF_PROXIES = {"x-forwarded-*", "x-original-*", "x-real-ip", "x-scheme", "x-sent-from", "x-auth-request-redirect",
   "forwarded", CHOICE}
@@ -242,17 +243,20 @@ end)
 
 
 def name_backend(target: RouteTarget) -> str:
-    """Return the name of the backend with the target's verifier. It has no colon, so figures count it for no app."""
+    """Return the backend name for the target's verifier.
+
+    The name has no colon, so request metrics do not attribute the backend to an app.
+    """
     return f"verifier-{hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()}"
 
 
 def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
-    """Yield the lines of the target's own backend. Raises Unencodable."""
+    """Yield the forward authentication rules for the target's own backend. Raises Unencodable."""
     for field, problem in auth.problems():
         raise Unencodable(f"login.forward.{field}: {problem}")
     if target.verifier is None:
         raise Unencodable("login.forward: its server was not looked up")
-    # The server may let `/public/../admin` pass by a rule for `/public`.
+    # Reject path traversal: the server might allow `/public/../admin` under a rule for `/public`.
     yield f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
     yield f"http-request lua.forward_auth {name_backend(target)}"
     text = "The login server of this address does not respond.\\n"
@@ -266,23 +270,24 @@ def write_backend() -> Iterator[str]:
     """Yield the lines of a verifier's backend, without its servers."""
     yield "balance roundrobin"
     yield f"timeout server {TIMEOUT_S}s"
-    # Each question is the first request of its connection, and would else open one to the server, too.
+    # Each authentication request is the first on its connection, and would otherwise open a new connection to the
+    # server.
     yield "http-reuse always"
     yield "retry-on conn-failure empty-response"
 
 
 def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
-    """Yield the lines of the frontend to which the script connects. `user` is that of the workers, if they have one."""
+    """Yield the lines of the frontend that the script connects to. `user` is the workers' user, if any."""
     yield f"bind unix@{folder}/{_SOCKET} mode 600" + (f" user {quoted(user)}" if user else "")
     yield f"http-request set-var(txn.verifier) req.hdr({_CHOICE})"
     yield f"http-request del-header {_CHOICE}"
-    # HAProxy's own errors do not pass this rule.
+    # This rule is not applied to errors that HAProxy generates itself.
     yield f"http-response set-header {_CHOICE} answered"
     yield "use_backend %[var(txn.verifier)] if { var(txn.verifier) -m beg verifier- }"
 
 
 def write_script(targets: Iterable[RouteTarget], folder: Path) -> str:
-    """Return the script for those of `targets` that have a verifier; "" if none has."""
+    """Return the Lua script for the targets that have a verifier, or "" if there are none."""
     routes = [
         f"  [{_encode(name_backend(target))}] = {_encode_route(target, auth, target.verifier)},\n"
         for target in targets
@@ -325,6 +330,6 @@ def _encode_set(items: Iterable[str]) -> str:
 
 
 def _encode(text: str) -> str:
-    """Encode `text` as a string of Lua."""
+    """Encode `text` as a Lua string literal."""
     plain = (chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\{byte:03}" for byte in text.encode())
     return f'"{"".join(plain)}"'

@@ -1,6 +1,7 @@
-"""The rules for the headers that tell replicas about the client. Pure.
+"""Generates the HAProxy rules for `X-Forwarded-*` and related headers. Does no I/O.
 
-They are those of Traefik 3.7, which also removes the spellings with underscores: CGI and WSGI read both as one name.
+The headers match those of Traefik 3.7. Like Traefik, the rules also remove spellings with underscores, because CGI and
+WSGI treat both spellings as the same name.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _NAMES = (
 )
 _OF_PROXIES = quoted(f"(?i)^({'|'.join(_NAMES).replace('-', '[-_]')})$")
 MAX_HOPS = 16
-"""The longest chain of trusted proxies. HAProxy's rules have no loops."""
+"""Maximum length of a chain of trusted proxies. A limit is needed because HAProxy's rules have no loops."""
 _ENDS = ("^, |, $", "")
 _BRACKETS = (r"\[([0-9a-fA-F:.]+)\](:[0-9]+)?", r"\1")
 _MAPPED = (r"(?i)(^|[, ])::ffff:([0-9]+\.)", r"\1\2")
@@ -25,15 +26,18 @@ _ADDRESS = quoted(r"^(([0-9]{1,3}\.){3}[0-9]{1,3}(:[0-9]{1,5})?|[0-9a-fA-F]{0,4}
 
 
 def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
-    """Yield the rules of the frontend for `scheme`. With `has_proxies`, the ACL `from_proxy` may set the headers."""
+    """Yield the frontend's header rules for `scheme`.
+
+    If `has_proxies` is true, clients that match the ACL `from_proxy` are trusted to set the headers.
+    """
     yield f"http-request del-header {_OF_PROXIES} -m reg" + (" unless from_proxy" if has_proxies else "")
-    # The port that the client has used. A load balancer may lead it to another port of the node.
+    # Use the port that the client connected to. A load balancer may forward it to another port on the node.
     given_port, names_port = "%[req.hdr(host),regsub(^.*:,)]", "{ req.hdr(host) -m reg ':[0-9]+$' }"
     usual_port = "443" if scheme == "https" else "80"
     values = {"X-Forwarded-For": "%[src]", "X-Forwarded-Proto": scheme, "X-Forwarded-Host": "%[req.hdr(host)]"}
     own = {"X-Forwarded-Server": "%[hostname]", "X-Real-IP": "%[src]"}
     if not has_proxies:
-        # None of the headers is left, so no rule needs to search for its own.
+        # All these headers were just deleted, so they can be added without searching for existing ones.
         for name, value in {**values, "X-Forwarded-Port": usual_port, **own}.items():
             yield f"http-request add-header {name} {value}"
         yield f"http-request set-header X-Forwarded-Port {given_port} if {{ req.hdr(host) -m sub : }} {names_port}"
@@ -50,7 +54,7 @@ def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
 def _find_client() -> Iterator[str]:
     """Append the peer to `X-Forwarded-For`, and make the rightmost untrusted address in it the request's source.
 
-    As with nginx's `real_ip_recursive`, an entry that is no address ends the search at the proxy that wrote it.
+    As with nginx's `real_ip_recursive`, an entry that is not an address ends the search at the proxy that wrote it.
     """
     searching = "{ var(req.hops) -m found }"
     yield "http-request set-var(req.hops) req.fhdr(x-forwarded-for)"
@@ -63,7 +67,7 @@ def _find_client() -> Iterator[str]:
     yield f"http-request set-var(req.hops) {_replace('var(req.hops)', _BRACKETS, _MAPPED)} if {searching}"
     for number in range(1, MAX_HOPS + 1):
         hop = quoted(f'var(req.hops),word(-{number},", ")')
-        # HAProxy alone would read the host name 10.0.0.1.example.com as an address.
+        # Without the regex, HAProxy would parse the host name 10.0.0.1.example.com as an address.
         is_address = f"{{ {hop} -m reg {_ADDRESS} }} {{ {hop} -m ip 0.0.0.0/0 ::/0 }}"
         yield f"http-request unset-var(req.hops) unless {searching} from_proxy {is_address}"
         yield f"http-request set-src {hop}"

@@ -1,8 +1,11 @@
-"""Tells the script of `durable` when a response may leave. Workers of an earlier daemon speak this protocol, too.
+"""The daemon's side of durable responses: tells HAProxy when the response to a write may be sent.
+
+The Lua script in `durable` holds each response until the daemon confirms that the write is replicated. Workers started
+by an earlier daemon use this protocol too, so it must stay compatible:
 
 daemon   ready
 proxy    NAMESPACE AGE        the milliseconds since the request was sent to the replica
-daemon   confirmed | failed   without a verdict, the script asks again
+daemon   confirmed | failed   if neither arrives, the script asks again
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from runtime.volumes.mirrors.barrier import NotConfirmed
 log = structlog.get_logger()
 
 MOST_WAITING = 1000
-"""Responses of one namespace. Each takes a file descriptor and some memory of the daemon."""
+"""Maximum waiting responses per namespace. Each uses a file descriptor and some memory in the daemon."""
 _QUESTION = re.compile(rb"([!-~]+) ([0-9]+)\n")
 _QUESTION_BYTES = 512
 _QUESTION_S = 30.0
@@ -30,7 +33,10 @@ _LOG_AGAIN_S = 1.0
 
 
 class ResponseGate:
-    """`wait` is `Barrier.wait`."""
+    """Handles HAProxy's requests to confirm that a write is replicated.
+
+    `wait` is `Barrier.wait`, which blocks until the write is confirmed or raises `NotConfirmed`.
+    """
 
     def __init__(self, wait: Callable[[str, float], Awaitable[None]]) -> None:
         self._wait = wait

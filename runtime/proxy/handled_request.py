@@ -1,4 +1,4 @@
-"""HTTP requests to the domains of apps, as the nodes that answered them remember them."""
+"""Types for querying a node's access log of HTTP requests to app domains."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from msgspec import Struct
 
 
 class RequestQuery(Struct, frozen=True, kw_only=True):
-    """Which requests a node returns.
+    """A filter for a node's access log.
 
     Attributes:
-        app: the bare name of an app in `namespace`.
-        limit: at most this many, the newest ones.
-        since_s: those answered after this time, in Unix seconds.
-        status: how their status begins: `404`, or `5` for all errors of servers.
+        app: the unqualified name of an app in `namespace`.
+        limit: the maximum number of requests to return; the newest are kept.
+        since_s: only return requests that completed after this time, in Unix seconds.
+        status: a prefix of the status code, such as `404`, or `5` for all server errors.
     """
 
     namespace: str
@@ -23,15 +23,15 @@ class RequestQuery(Struct, frozen=True, kw_only=True):
 
 
 class HandledRequest(Struct, frozen=True, kw_only=True):
-    """A request and its answer.
+    """An access log entry: one HTTP request and its response.
 
     Attributes:
-        ended_at_s: when the answer was complete, in Unix seconds.
-        replica: the id of the container that answered; "" if the proxy itself did.
-        response_s: from the request to the first byte of the answer; None if no replica answered.
-        duration_s: from the request to the end of the answer.
-        sent_bytes: the size of the answer.
-        complete: whether the client got the whole answer.
+        ended_at_s: when the response was complete, in Unix seconds.
+        replica: the ID of the container that responded; "" if the proxy itself did.
+        response_s: the time to the first byte of the response; None if no replica responded.
+        duration_s: the time from the request to the end of the response.
+        sent_bytes: the size of the response.
+        complete: whether the client received the whole response.
     """
 
     ended_at_s: float

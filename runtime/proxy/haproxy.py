@@ -1,7 +1,7 @@
-"""The process of HAProxy: a master that outlives the daemon, and its workers.
+"""Manages the HAProxy processes: a master that outlives the daemon, and its workers.
 
-A reload begins new workers, which get the open sockets, and lets the old ones finish their requests. It also starts the
-program again, so that a new version takes over. Source: management manual of HAProxy 2.6, §4 and §9.4.
+A reload starts new workers, which inherit the open sockets, and lets the old workers finish their requests. It also
+re-executes the binary, so a newly installed version takes over. Source: management manual of HAProxy 2.6, §4 and §9.4.
 """
 
 from __future__ import annotations
@@ -26,31 +26,33 @@ from runtime import oom_scores
 log = structlog.get_logger()
 
 USER = "haproxy"
-"""Packages of HAProxy create this user for its workers."""
+"""The user that HAProxy's packages create for the workers."""
 _LOG_BLOCKS = 262_144
-"""The largest file that HAProxy writes, in blocks of `ulimit`: 128 MB. The daemon keeps the log much shorter."""
+"""Size limit for files that HAProxy writes, in `ulimit` blocks (128 MB). The daemon keeps the log much smaller."""
 _START = 'trap "" XFSZ; ulimit -f "$0"; pid=$1; shift; "$@" & echo $! >"$pid"'
 SHARED_POOLS = "-dMglobal"
-"""A thread caches only a few buffers of this proxy's size, and would get the others from malloc for each request."""
+"""Enables shared buffer pools. At this buffer size a thread caches only a few buffers, and would otherwise call malloc
+for the rest on each request.
+"""
 _MASTER = re.compile(r"^(\d+)\s+master\s+(\d+)(?:\s+\[failed: (\d+)\])?", re.MULTILINE)
 _WORKER = re.compile(r"^(\d+)\s+worker\s+(\d+)", re.MULTILINE)
 _NAME_AND_STATE = re.compile(r"\((.*)\) (\S)")
-"""In /proc/PID/stat: proc_pid_stat(5)."""
+"""Matches the process name and state in /proc/PID/stat; see proc_pid_stat(5)."""
 _MAX_ERRORS_BYTES = 1 << 20
 _START_TIMEOUT_S = 20.0
 _COMMAND_TIMEOUT_S = 10.0
 _POLL_S = 0.02
 _MAX_CONNECTIONS = 20_000
 _OWN_FILES = 200
-"""Files that HAProxy opens beside two for each connection."""
+"""File descriptors that HAProxy needs in addition to two per connection."""
 
 
 class ProxyError(Exception):
-    """HAProxy does not start, or refuses a command. The text is its own, if it gave one."""
+    """HAProxy failed to start or rejected a command. The message is HAProxy's own, if it gave one."""
 
 
 class ConfigRefused(ProxyError):
-    """HAProxy finds an error in a configuration."""
+    """HAProxy rejected a configuration as invalid."""
 
 
 class ProxyMissing(ProxyError):
@@ -58,7 +60,7 @@ class ProxyMissing(ProxyError):
 
 
 class Processes(Struct, frozen=True):
-    """The master, how often it was reloaded, whether the last time failed, and its workers, the newest first."""
+    """HAProxy's master PID, reload count, whether the last reload failed, and worker PIDs (newest first)."""
 
     master: int
     reloads: int
@@ -67,7 +69,7 @@ class Processes(Struct, frozen=True):
 
 
 def find_program() -> str:
-    """The path of HAProxy. Raises ProxyMissing."""
+    """Return the path of the HAProxy binary. Raises ProxyMissing if it is not installed."""
     path = shutil.which("haproxy", path=f"{os.environ.get('PATH', '')}:/usr/local/sbin:/usr/sbin")
     if path is None:
         raise ProxyMissing("haproxy is not installed: apt-get install haproxy, or the package of your system")
@@ -75,7 +77,7 @@ def find_program() -> str:
 
 
 def worker_user() -> tuple[str, str] | None:
-    """The user and group for the workers; None if they keep those of the daemon."""
+    """Return the user and group to run the workers as, or None to keep the daemon's."""
     if os.geteuid() != 0:
         return None
     try:
@@ -85,7 +87,7 @@ def worker_user() -> tuple[str, str] | None:
 
 
 def max_connections() -> int:
-    """As many as the limit of open files allows."""
+    """Return the connection limit for HAProxy, reduced if necessary to fit the open file limit."""
     return min(_MAX_CONNECTIONS, (resource.getrlimit(resource.RLIMIT_NOFILE)[1] - _OWN_FILES) // 2)
 
 
@@ -93,8 +95,8 @@ class Haproxy:
     """Starts, reloads and stops this node's HAProxy.
 
     Args:
-        folder: in memory, for the configuration and the socket of the master.
-        requests: the file of the access log, to which HAProxy appends.
+        folder: an in-memory directory for the configuration and the master socket.
+        requests: the access log file, to which HAProxy appends.
     """
 
     def __init__(self, folder: Path, requests: Path) -> None:
@@ -115,7 +117,10 @@ class Haproxy:
         return self._pid() is not None
 
     async def processes(self) -> Processes | None:
-        """None if HAProxy does not run. While it starts again for a reload, this waits for it. Raises ProxyError."""
+        """Return HAProxy's processes, or None if it is not running.
+
+        Waits while HAProxy re-executes itself for a reload. Raises ProxyError if it does not respond.
+        """
         with trio.move_on_after(_COMMAND_TIMEOUT_S):
             while True:
                 try:
@@ -130,7 +135,7 @@ class Haproxy:
         raise ProxyError("haproxy is running, but does not respond")
 
     def _pid(self) -> int | None:
-        """The process that was started last, if it is still there."""
+        """Return the PID of the most recently started master, or None if it has exited."""
         try:
             pid = int(self.pid_file.read_text())
             name, state = _NAME_AND_STATE.findall(Path(f"/proc/{pid}/stat").read_text())[0]
@@ -139,20 +144,23 @@ class Haproxy:
         return pid if name in ("haproxy", "sh") and state != "Z" else None
 
     def find_log(self) -> Path | None:
-        """Return the access log of the running HAProxy, as the kernel names it now; None if none runs."""
+        """Return the current path of the running HAProxy's access log, read from /proc, or None if not running."""
         with suppress(OSError):
             return None if (pid := self._pid()) is None else Path(f"/proc/{pid}/fd/1").readlink()
         return None
 
     def is_outdated(self) -> bool:
-        """Whether the program was replaced since HAProxy started, as by an update of its package."""
+        """Return whether the binary was replaced since HAProxy started, for example by a package update."""
         try:
             return os.readlink(f"/proc/{self._pid()}/exe").endswith(" (deleted)")
         except OSError:
             return False
 
     async def ask(self, command: str) -> str:
-        """The answer of the master, or with `@1` before the command that of the newest worker. Raises ProxyError."""
+        """Send a command to the master socket and return the response. Raises ProxyError.
+
+        Prefix the command with `@1` to address the newest worker.
+        """
         try:
             with trio.fail_after(_COMMAND_TIMEOUT_S):
                 async with await trio.open_unix_socket(str(self._socket)) as stream:
@@ -165,9 +173,9 @@ class Haproxy:
             raise ProxyError(f"haproxy does not respond: {error}") from error
 
     async def use(self, config: str) -> None:
-        """Start HAProxy with `config`, or reload it, and return when it serves.
+        """Start or reload HAProxy with `config`, and wait until it is serving.
 
-        Raises ProxyError. Then it goes on as before.
+        Raises ProxyError on failure, in which case a running HAProxy keeps its old configuration.
         """
         program = find_program()
         (await self.check(config)).replace(self.config_path)
@@ -175,12 +183,15 @@ class Haproxy:
         if before is None:
             await self._start(program)
         else:
-            # HAProxy inherits the daemon's protection, but an older version may have started it.
+            # HAProxy inherits the daemon's OOM protection, but an older daemon version may have started it.
             oom_scores.protect(before.master)
             await self._reload(before)
 
     async def check(self, config: str) -> Path:
-        """Have HAProxy check `config`, and return its file. Raises ConfigRefused, or another ProxyError."""
+        """Validate `config` with `haproxy -c`, and return the file it was written to.
+
+        Raises ConfigRefused if the configuration is invalid, or another ProxyError.
+        """
         new = self.config_path.with_suffix(".new")
         await trio.to_thread.run_sync(write_private, new, config)
         checked = await trio.run_process(
@@ -193,12 +204,14 @@ class Haproxy:
         return new
 
     async def save(self, config: str) -> None:
-        """Keep `config`, which the running workers have already, for the next reload."""
+        """Write `config` to disk for the next reload. The running workers must already reflect it."""
         await trio.to_thread.run_sync(write_private, self.config_path, config)
 
     def limit_messages(self) -> None:
-        """Empty the file with HAProxy's messages if it is long. It gets a line for each server that comes or goes, and
-        for each request that `body_limit` ends."""
+        """Truncate HAProxy's message file if it has grown too large.
+
+        The file gains a line for each added or removed server, and for each request that `body_limit` aborts.
+        """
         with suppress(FileNotFoundError):
             if self._errors.stat().st_size > _MAX_ERRORS_BYTES:
                 os.truncate(self._errors, 0)
@@ -210,7 +223,7 @@ class Haproxy:
         command = [program, SHARED_POOLS, "-W", "-S", master, "-C", str(place), "-f", str(self.config_path)]
         self._errors.unlink(missing_ok=True)
         with self._requests.open("ab") as requests, self._errors.open("ab") as messages:
-            # The shell ends at once, so that HAProxy is nobody's child and outlives the daemon.
+            # The shell exits immediately, so that HAProxy is detached and outlives the daemon.
             await trio.run_process(
                 ["/bin/sh", "-c", _START, str(_LOG_BLOCKS), str(self.pid_file), *command],
                 stdin=subprocess.DEVNULL,
@@ -224,12 +237,15 @@ class Haproxy:
                 if await self._has_serving_worker():
                     return
                 await trio.sleep(_POLL_S)
-        # Left running, it would hold ports that the caller takes for another program's.
+        # If left running, HAProxy would hold ports that the caller would attribute to another program.
         await self.stop(at_once=True)
         raise ProxyError(_problem(self._errors.read_bytes()) or "haproxy does not start")
 
     async def _has_serving_worker(self) -> bool:
-        """From HAProxy 3.1 on, a worker is listed before it has read the configuration and opened its ports."""
+        """Return whether a worker is ready to serve.
+
+        Since HAProxy 3.1, a worker is listed before it has read the configuration and opened its ports.
+        """
         try:
             return "Pid:" in await self.ask("@1 show info")
         except ProxyError:
@@ -249,7 +265,7 @@ class Haproxy:
         raise ProxyError(_problem(self._errors.read_bytes()) or "haproxy could not be reloaded")
 
     async def stop(self, *, at_once: bool = False) -> None:
-        """End HAProxy: after its present requests, or at once."""
+        """Stop HAProxy gracefully after its current requests, or immediately if `at_once` is true."""
         pid = self._pid()
         if pid is None:
             return
@@ -272,7 +288,7 @@ def _processes(master: re.Match[str], answer: str) -> Processes:
 
 
 def write_private(path: Path, text: str) -> None:
-    """Replace the content of a file that only this user may read."""
+    """Atomically write `text` to a file that only the current user can read."""
     new = path.with_name(f".{path.name}")
     new.unlink(missing_ok=True)
     with open(new, "w", encoding="utf-8", errors="surrogateescape", opener=_private) as file:
@@ -285,7 +301,7 @@ def _private(path: str, flags: int) -> int:
 
 
 def _problem(messages: bytes) -> str:
-    """The errors among HAProxy's messages, without process ids."""
+    """Return the last three alerts in HAProxy's output, without process IDs."""
     lines = messages.decode(errors="replace").splitlines()
     alerts = [re.sub(r"^\[ALERT\]\s+\(\d+\) : ", "", line).strip() for line in lines if line.startswith("[ALERT]")]
     return "; ".join(alerts[-3:])

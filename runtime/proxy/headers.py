@@ -1,4 +1,7 @@
-"""The rules for a route's own headers and for CORS. Pure. All functions raise Unencodable."""
+"""Generates the HAProxy rules for a route's custom headers and for CORS.
+
+Does no I/O. All functions raise Unencodable for values that cannot be written safely.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ _IS_PREFLIGHT = "{ method OPTIONS } { req.fhdr(origin) -m found } { req.fhdr(acc
 
 
 def write_request_rules(headers: RouteHeaders) -> Iterator[str]:
-    """Yield the rules for a request that has passed the login."""
+    """Yield the rules that set or remove request headers after authentication has succeeded."""
     if headers.user:
         yield "http-request set-var(txn.basic_user) http_auth_user"
     values = {name: value and literal(value) for name, value in headers.request.items()}
@@ -37,7 +40,7 @@ def write_response_rules(headers: RouteHeaders) -> Iterator[str]:
 
 
 def write_cors_rules(cors: Cors) -> Iterator[str]:
-    """Yield the rules that add the headers of CORS to all responses."""
+    """Yield the rules that add CORS headers to all responses."""
     if "*" in cors.origins:
         yield _set("Access-Control-Allow-Origin", "*")
     elif cors.origins:

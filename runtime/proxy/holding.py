@@ -1,11 +1,14 @@
-"""The rules and the Lua with which HAProxy holds requests while their app is interrupted. Pure.
+"""Generates the HAProxy rules and Lua that hold (queue) requests while their app is briefly unavailable.
 
-Each backend has a backup server, `SERVER`, whose weight is the route's `Hold`. So a hold begins and ends without a
-reload, and no Lua runs while the weight is 0.
+Each backend has a backup server, `SERVER`, whose weight encodes the route's `Hold` state. A hold therefore starts and
+ends without a reload, and no Lua runs while the weight is 0.
 
-That server leads through a Unix socket to the same backend in the newest worker. Two kinds of requests are resent
-there. Those whose connection to a lost replica never opened have passed the rules already, and could not wait
-otherwise. Those in an old worker would never reach the next replica, because old workers refuse commands about servers.
+The backup server forwards through a Unix socket to the same backend in the newest worker. Two kinds of requests are
+resent this way. Requests that failed to connect to a lost replica have already passed the rules, and could not be held
+otherwise. Requests in an old worker would never reach the next replica, because old workers reject commands that change
+servers.
+
+This module does no I/O.
 """
 
 from __future__ import annotations
@@ -22,20 +25,20 @@ FILE = "holding.lua"
 FRONTEND = "resent"
 SERVER = "_hold"
 OUTDATED = "outdated.list"
-"""In an old worker, the backends whose servers have changed since the reload."""
+"""ACL file that lists, in an old worker, the backends whose servers have changed since the reload."""
 PROBE_AGENT = "hivemind-probe"
-"""The user agent of the node's own probes. They never wait, so that site health sees an outage."""
+"""The user agent of the node's own probes. Probes are never held, so that site health checks detect an outage."""
 WAS_RESENT = f"{{ srv_name -m str {SERVER} }}"
-"""The condition for responses that have passed the backend once already."""
+"""HAProxy condition that matches responses to resent requests, which have already passed the backend once."""
 TICKET_FORMAT = "unique-id-format %[var(txn.ticket)]"
-"""The line by which a frontend puts the ticket and the deadline of a resent request in its PROXY header."""
+"""Frontend line that puts a resent request's ticket and deadline into its PROXY protocol header."""
 MAX_PER_ROUTE = 1000
 MAX_PER_NODE = 4000
 _FAIR_SHARE = 50
 """Once half of the node's limit is used, only routes with fewer held requests may hold more."""
 _SOCKET = "hold.sock"
 _DEADLINES = "deadlines.map"
-"""By backend, the deadline of the first request of its current hold."""
+"""Map file from each backend to the deadline of the first request in its current hold."""
 _TICKETS = "tickets.map"
 _IS_HELD = f"{{ srv_uweight({SERVER}) gt 0 }}"
 _IS_RESENT = "{ var(txn.is_resent) -m found }"
@@ -132,18 +135,24 @@ end, 2)
 
 
 def with_lua(*lines: str) -> tuple[str, ...]:
-    """Return `lines` in a condition. Holding is on by default, and must not break a build of HAProxy without Lua."""
+    """Wrap `lines` in a check for Lua support.
+
+    Holding is on by default, so it must not break HAProxy builds without Lua.
+    """
     return ".if feature(LUA)", *lines, ".endif"
 
 
 def make_ticket(target: RouteTarget, *, app_has_login: bool) -> str:
-    """Return the backend's name for resent requests. They skip authentication, so the name changes with it."""
+    """Return the ticket that identifies the target's backend for resent requests.
+
+    Resent requests skip authentication, so the ticket changes whenever the authentication settings do.
+    """
     identity = target.name, target.route.basic_auth, target.route.login, app_has_login
     return hashlib.blake2s(repr(identity).encode(), digest_size=16).hexdigest()
 
 
 def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -> dict[str, str]:
-    """Return the script and its maps, by name. `tickets` has the backend of each."""
+    """Return the Lua script and its map files, by file name. `tickets` maps each ticket to its backend."""
     per_node = min(MAX_PER_NODE, max_connections // 4)
     constants = (
         f'local SERVER, PROBE_AGENT, FOR_DEPENDENCY = "{SERVER}", "{PROBE_AGENT}", {Hold.FOR_DEPENDENCY}\n'
@@ -172,13 +181,13 @@ def locate_server(folder: Path) -> str:
 
 
 def write_server_options(scheme: str) -> str:
-    """Return the options of `SERVER`. gRPC needs HTTP/2 all the way."""
+    """Return the options for the backup server `SERVER`. gRPC needs HTTP/2 end to end."""
     protocol = "" if scheme == "http" else " proto h2 ws h1"
     return f" backup send-proxy-v2 proxy-v2-options unique-id{protocol}"
 
 
 def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
-    """Yield the rules in which a request waits. Those up to `SKIP_IF_RESENT` apply to a resent request again."""
+    """Yield the rules that hold a request. Rules before `SKIP_IF_RESENT` also run again for a resent request."""
     route = target.route
     yield f"http-request set-var(txn.ticket) str({ticket})"
     is_outdated = f"{{ stopping }} {{ be_name -f {folder}/{OUTDATED} }}"

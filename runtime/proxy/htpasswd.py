@@ -1,4 +1,4 @@
-"""Reads files of users and hashed passwords, as Apache's `htpasswd` writes them. Pure."""
+"""Parses password files in the format of Apache's `htpasswd`. Does no I/O."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ import re
 from msgspec import Struct
 
 BY_LUA = ("$apr1$", "{SHA}")
-"""Hashes of Apache alone; see apache_hashes.py."""
+"""Prefixes of Apache-specific hashes, which are verified in Lua; see apache_hashes.py."""
 _KNOWN = (*BY_LUA, "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$1$", "$y$")
-"""The others are those of crypt(3), which verifies them for HAProxy."""
+"""Prefixes of all supported hashes. HAProxy uses crypt(3) to verify any that are not in `BY_LUA`."""
 _SLOW = re.compile(r"\$2.\$(1[5-9]|[2-9][0-9])|\$[56]\$rounds=0*[1-9][0-9]{6}|\$y\$(?!j(75|85|[7-9A-C]T)\$)")
-"""Hashes that take seconds to days. HAProxy computes each when it starts, and serves no domain meanwhile."""
+"""Matches hashes that take seconds to days to compute. HAProxy computes each hash at startup, and serves no domain
+meanwhile.
+"""
 
 
 class User(Struct, frozen=True):
@@ -27,7 +29,10 @@ class User(Struct, frozen=True):
 
 
 def users_of(content: bytes) -> tuple[User, ...]:
-    """Raises ValueError with the number of the first line that cannot be used, but never its content."""
+    """Parse the users in an htpasswd file.
+
+    Raises ValueError with the number of the first invalid line. The error never includes the line's content.
+    """
     try:
         lines = content.decode("utf-8-sig").splitlines()
     except UnicodeDecodeError as error:

@@ -1,7 +1,7 @@
-"""The servers of a running proxy, and the commands that change them without a reload. Pure.
+"""Tracks a running HAProxy's servers, and generates the commands that change them without a reload.
 
-A replica that leaves gets no more requests, and those that it has are finished. Its server is deleted when it has no
-connection any more. Source: management manual of HAProxy 2.6, §9.3.
+A removed replica gets no new requests, and finishes those in progress. Its server is deleted once it has no
+connections. This module does no I/O. Source: management manual of HAProxy 2.6, §9.3.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from runtime.proxy.config import Server
 
 _SOCKET = "unix@"
 Servers = Mapping[str, Mapping[str, Server]]
-"""By target and replica."""
+"""Servers by route target and replica."""
 
 
 def _changed(name: str, now: Server, server: Server) -> Iterator[str]:
-    """A container that was restarted may have another address."""
+    """Yield the commands that update a server's address and weight. A restart may change a container's address."""
     if now.address != server.address:
         address, _, port = server.address.rpartition(":")
         yield f"set server {name} addr {address} port {port}"
@@ -29,9 +29,9 @@ class LiveServers:
     """Tracks the servers of a running HAProxy, which change without a reload.
 
     Attributes:
-        present: the servers that take requests.
-        left: those that take no more and still exist.
-        handed_over: the targets whose routes go to other apps with the next reload. The driver sets it.
+        present: the servers that accept requests.
+        left: the servers that accept no new requests but have not been deleted yet.
+        handed_over: the targets whose routes move to other apps at the next reload. Set by the proxy driver.
     """
 
     def __init__(self, present: Servers) -> None:
@@ -40,7 +40,7 @@ class LiveServers:
         self.handed_over: set[str] = set()
 
     def needs_reload(self, wanted: Servers) -> bool:
-        """Whether a server must change in a way that no command makes. Ask before `changes`."""
+        """Return whether any server needs a change that no runtime command supports. Call before `changes`."""
         return any(
             (now := known.get(replica)) is not None and not _can_change(now, server)
             for target, servers in wanted.items()
@@ -50,7 +50,7 @@ class LiveServers:
         )
 
     def is_awaiting_replica(self, target: str) -> bool:
-        """Whether the target has no replica, and holds its requests."""
+        """Return whether the target has no replica and is holding its requests."""
         return self.is_held(target) and len(self.present[target]) == 1
 
     def is_held(self, target: str) -> bool:
@@ -58,19 +58,20 @@ class LiveServers:
         return server is not None and server.weight > 0
 
     def list_changed(self, wanted: Servers) -> list[str]:
-        """The known targets of `wanted` whose servers differ. Ask before `changes`."""
+        """Return the known targets whose servers differ from those in `wanted`. Call before `changes`."""
         return [target for target, servers in wanted.items() if servers != self.present.get(target, servers)]
 
     def changes(self, wanted: Servers, targets: Iterable[str] | None = None) -> Iterator[str]:
-        """The commands that make the servers of known targets as `wanted`, but for what `needs_reload` is about.
+        """Yield the commands that bring the servers of known targets to the desired state `wanted`.
 
-        With `targets`, which must be known, the others stay as they are.
+        Changes that need a reload are skipped. If `targets` is given, only those targets are changed, and they must all
+        be known.
         """
         for target in self.present if targets is None else targets:
             servers, present, left = wanted.get(target, {}), self.present[target], self.left[target]
             if servers == present:
                 continue
-            # Servers lose their weight last, so that the backend can serve between any two commands.
+            # Set weights to 0 last, so that the backend can serve requests between any two commands.
             for replica, server in sorted(servers.items(), key=lambda item: item[1].weight == 0):
                 name, known = f"{target}/{replica}", present.get(replica) or left.get(replica)
                 if known is not None and not _can_change(known, server):
@@ -81,7 +82,7 @@ class LiveServers:
                     yield from _changed(name, left.pop(replica), server)
                     yield f"set server {name} state ready"
                 elif replica == holding.SERVER:
-                    continue  # It comes and goes with its rules, in a reload.
+                    continue  # The backup server is added and removed with its rules, by a reload.
                 else:
                     yield f"add server {name} {server.arguments}"
                     yield f"enable server {name}"
@@ -91,18 +92,18 @@ class LiveServers:
                 yield f"set server {target}/{replica} state maint"
 
     def deletions(self) -> Iterator[tuple[str, str, str]]:
-        """Target, replica and command for each server that could be deleted now."""
+        """Yield the target, replica and delete command for each server that no longer accepts requests."""
         for target, left in self.left.items():
             for replica in sorted(left) if left else ():
                 yield target, replica, f"del server {target}/{replica}"
 
 
 def has_relays(servers: Mapping[str, Server]) -> bool:
-    """Whether the daemon leads to any of the servers."""
+    """Return whether any of the servers is reached through a relay socket of the daemon."""
     return any(server.address.startswith(_SOCKET) for name, server in servers.items() if name != holding.SERVER)
 
 
 def _can_change(now: Server, server: Server) -> bool:
-    """Whether commands exist for all differences. There is none for sockets."""
+    """Return whether runtime commands can turn `now` into `server`. Unix socket addresses cannot be changed."""
     same_address = now.address == server.address
     return now.options == server.options and (same_address or _SOCKET not in now.address + server.address)

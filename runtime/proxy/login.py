@@ -1,7 +1,7 @@
-"""The rules by which HAProxy alone checks the cluster's login in front of a route. Pure.
+"""Generates the HAProxy rules that require a cluster login for a route, without calling the daemon.
 
-`login_tokens` describes the signed values. A session's cookie only says who the user is. Access follows from lists of
-each group's members and of revoked tokens, which change while HAProxy runs.
+`login_tokens` describes the signed values. The session cookie only identifies the user. Access is decided by lists of
+each group's members and of revoked tokens, which are updated while HAProxy runs. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -19,31 +19,33 @@ from runtime.proxy.encoding import bare_name, literal, quoted
 from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject
 
 SESSION_COOKIE, STATE_COOKIE = "__Host-hivemind_login", "__Host-hivemind_state"
-"""Because of the prefix, browsers let no neighbouring domain set them."""
+"""The `__Host-` prefix makes browsers prevent sibling domains from setting these cookies."""
 CODES, STREAMS = "login-codes", "login-streams"
 TABLES = {
     CODES: f"stick-table type string len 64 size 100k expire {2 * CODE_LIFETIME_S}s store http_req_cnt",
     STREAMS: "stick-table type string len 1024 size 100k expire 1s store conn_cur",
 }
-"""The codes that were used, and the open requests with keys of the form ``ADDRESS:PORT|TARGET|SESSION``."""
+"""Stick tables of used login codes, and of open requests (keyed by ``ADDRESS:PORT|TARGET|SESSION``)."""
 STRIP_IDENTITY = "http-request del-header '(?i)^remote[^a-z0-9](user|groups|name|email)$' -m reg"
-"""CGI, WSGI and PHP read other separators as the same name. Apps that trust the first two often trust all four."""
+"""Removes client-supplied identity headers, with any separator, since CGI, WSGI and PHP treat those spellings as one
+name. Apps that trust the first two headers often trust all four.
+"""
 _REVOKED = "login-revoked.list"
 _ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Lax"
 _LONGEST_RETURN = 4000
-"""In bytes. After the login for a longer path and query, the browser returns to the route's own path."""
+"""Maximum bytes of path and query to return to after login. If longer, the browser returns to the route's own path."""
 _HMAC = "hmac(sha256,proc.login_key),hex"
 
 
 class Logins(Struct, frozen=True, kw_only=True):
-    """Who is logged in, and where browsers log in.
+    """The data that HAProxy needs to check route logins.
 
     Attributes:
-        key: signs tickets, codes and sessions.
-        domain: of the dashboard.
-        members: the subjects of each group that a route names.
-        revoked: the ids of tokens whose users have logged out.
-        problem: why no login can be checked; "" if they can.
+        key: the key that signs tickets, codes and sessions.
+        domain: the dashboard's domain, where browsers log in.
+        members: the subjects (user identities) in each group that a route refers to.
+        revoked: the IDs of tokens whose users have logged out.
+        problem: why logins cannot be checked; "" if they can.
     """
 
     key: bytes = b""
@@ -53,7 +55,7 @@ class Logins(Struct, frozen=True, kw_only=True):
     problem: str = ""
 
     def admits(self, route: HttpRoute, session: str, now_s: float) -> bool:
-        """Return whether the rules would still let a request with these fields of a session pass."""
+        """Return whether `session`, given as ``EXPIRY.TOKEN_ID.SUBJECT``, still grants access to `route`."""
         expiry, token_id, subject = session.split(".")
         is_member = any(subject in self.members.get(group, ()) for group in route.login_groups)
         return is_member and int(expiry) > now_s and token_id not in self.revoked
@@ -63,7 +65,7 @@ NO_LOGINS = Logins(problem="this node has no key for logins")
 
 
 def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, domain: str) -> Logins:
-    """Collect what the logins of `routes` need from `state`. Users who lack a required second factor are left out."""
+    """Collect the login data for `routes` from `state`. Users who lack a required second factor are excluded."""
     subjects = {user.id: make_subject(user) for user in state.users.values() if not must_enrol(state, user)}
     groups = {name for route in routes for name in route.login_groups if name in state.groups}
     return Logins(
@@ -78,7 +80,7 @@ def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, dom
 
 
 def make_lists(route: HttpRoute, logins: Logins) -> dict[str, frozenset[str]]:
-    """Return the lists that the rules of `route` read, by file. Raises Unencodable."""
+    """Return the member and revocation lists that the rules of `route` read, by file name. Raises Unencodable."""
     members = {_name_list(group): logins.members.get(group, frozenset()) for group in route.login_groups}
     return {**members, _REVOKED: logins.revoked} if members and not logins.problem else {}
 
@@ -88,12 +90,15 @@ def _name_list(group: str) -> str:
 
 
 def define_key(logins: Logins) -> str:
-    """Return the line of the section `global`. HAProxy's complaints about a route's line then cannot quote the key."""
+    """Return the line for the `global` section that defines the signing key.
+
+    Defining it there keeps the key out of HAProxy's error messages about a route's lines.
+    """
     return f"set-var proc.login_key str({base64.b64encode(logins.key).decode()})"
 
 
 def take_cookies() -> Iterator[str]:
-    """Yield the frontend's rules that move both cookies into variables. No app gets them, whatever its route."""
+    """Yield the frontend rules that move both login cookies into variables, so that no app ever receives them."""
     for variable, name in (("login_cookie", SESSION_COOKIE), ("login_nonce", STATE_COOKIE)):
         found = f"{{ var(txn.{variable}) -m found }}"
         yield f"http-request set-var(txn.{variable}) req.cook({name})"
@@ -103,16 +108,16 @@ def take_cookies() -> Iterator[str]:
 
 
 def guard(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port: int) -> Iterator[str]:
-    """Yield the rules of the backend `name`. Only members of the route's groups get past them. Raises Unencodable."""
+    """Yield the rules that restrict backend `name` to members of the route's groups. Raises Unencodable."""
     if logins.problem:
-        # A route that is left out would lose its certificate, so that browsers could show no reason.
+        # Keep the route. If omitted, it would lose its certificate, and browsers could not display the reason.
         yield _answer(503, "The login of this address cannot be checked. `hivemind domain info` says why.", "TRUE")
         return
     yield "http-request set-var(txn.now) date"
     yield "http-request set-var(txn.login_host) var(txn.host)"
     yield _set_format("dashboard", bare_name(logins.domain))
     if https_port != 443:
-        # Clients that name no port have found port 443 of a load balancer. No client may choose the port.
+        # A client that sends no port came through port 443 of a load balancer. Never let the client choose the port.
         for variable in ("host", "dashboard"):
             yield _set_format(variable, f"%[var(txn.login_{variable})]:{https_port}", "{ req.hdr(host) -m sub : }")
     yield from _read_session()
@@ -127,7 +132,10 @@ def guard(name: str, route: HttpRoute, logins: Logins, folder: Path, https_port:
 
 
 def _read_session() -> Iterator[str]:
-    """Set `login_session` from a code that is presented for the first time by its own browser, else from the cookie."""
+    """Yield the rules that set `login_session` from a valid login code, or else from the session cookie.
+
+    A code is valid only on first use, and only in the browser that started the login.
+    """
     yield from _verify("session", "cookie")
     yield f"acl has_code query -m sub {CODE_PARAMETER}="
     yield "http-request set-log-level silent if has_code"
@@ -143,7 +151,7 @@ def _read_session() -> Iterator[str]:
 
 
 def _verify(kind: str, source: str) -> Iterator[str]:
-    """Set the variable `kind` to the fields of the variable `source`, if it is signed and has not expired."""
+    """Yield the rules that copy the fields of variable `source` to variable `kind`, if signed and unexpired."""
     given = f"var(txn.login_{source})"
     found = f"{{ {given} -m reg '^[0-9]+[.][A-Za-z0-9._~-]+[.][0-9A-F]{{64}}$' }} {{ {given} -m len lt 2000 }}"
     yield f"acl has_{source} {given} -m found"
@@ -155,7 +163,10 @@ def _verify(kind: str, source: str) -> Iterator[str]:
 
 
 def _check_groups(route: HttpRoute, folder: Path) -> Iterator[str]:
-    """Define the ACL `admitted`, and set `login_groups` to the user's groups of the route, each after a comma."""
+    """Yield the rules that define the ACL `admitted` and set `login_groups`.
+
+    `login_groups` lists the route's groups that the user belongs to, each preceded by a comma.
+    """
     yield f"acl logged_out var(txn.login_session),field(2,.) -m str -f {folder}/{_REVOKED}"
     for group in reversed(route.login_groups):
         is_member = f"{{ var(txn.login_session),field(3,.) -m str -f {folder}/{_name_list(group)} }}"
@@ -164,21 +175,27 @@ def _check_groups(route: HttpRoute, folder: Path) -> Iterator[str]:
 
 
 def _answer_code() -> Iterator[str]:
-    """Answer every request with a code, so that none reaches the app. No answer can begin an endless loop."""
+    """Yield the rules that respond to every request with a login code, so that no code reaches the app.
+
+    None of the responses can start a redirect loop.
+    """
     back = "https://%[var(txn.login_host)]%[var(txn.login_back)]"
     yield _set("back", f'pathq,regsub("[?&]?{CODE_PARAMETER}=.*",)', "has_code { path_beg / }")
     yield _set_format("text", "session|%[var(txn.host)]|%[var(txn.login_new)]", "new_session")
     session = f"{SESSION_COOKIE}=%[var(txn.login_new)].%[var(txn.login_text),{_HMAC}]; {_ATTRIBUTES}"
     yield _redirect(back, "new_session admitted", session, f"{STATE_COOKIE}=; Max-Age=0; {_ATTRIBUTES}")
     yield _answer(403, "You are in no group that has access to this address.", "new_session")
-    # Another tab has finished its login, or has replaced the state.
+    # Another tab has completed its login, or has replaced the state cookie.
     yield _redirect(back, "has_code admitted || valid_code { var(txn.login_nonce) -m found }")
     late = "This login has expired, or was started in another browser. Allow cookies, and open the app again."
     yield _answer(400, late, "has_code")
 
 
 def _send_to_login(route: HttpRoute) -> Iterator[str]:
-    """Redirect browsers that open a page. Scripts could not follow, and other methods would lose their body."""
+    """Yield the rules that redirect unauthenticated page loads to the login page.
+
+    Other requests get 401: scripts could not follow the redirect, and other methods would lose their body.
+    """
     is_page = "{ method GET } { path_beg / } { req.fhdr(accept) -m sub text/html } !{ req.hdr(upgrade) -m found }"
     yield _set("page", "bool(true)", f"!admitted {is_page}")
     yield _answer(
@@ -199,7 +216,10 @@ def _send_to_login(route: HttpRoute) -> Iterator[str]:
 
 
 def _refuse_neighbours() -> Iterator[str]:
-    """Refuse writes and WebSockets from pages of neighbouring domains, for which browsers send the cookie, too."""
+    """Yield CSRF rules that deny writes and WebSockets initiated by pages on other domains.
+
+    Browsers also send the session cookie with requests from sibling domains.
+    """
     writes = "!{ method GET HEAD OPTIONS } { req.hdr(sec-fetch-site) -m str same-site cross-site }"
     is_own = "{ req.fhdr(origin),regsub(^https://,),host_only,rtrim(.),strcmp(txn.host) eq 0 }"
     connects = f"{{ req.hdr(upgrade) -m found }} {{ req.hdr(origin) -m found }} !{is_own}"

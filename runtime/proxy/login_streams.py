@@ -1,7 +1,7 @@
-"""Ends the WebSockets and other open requests of users who have lost their access to a route with a login.
+"""Closes the WebSockets and other open requests of users who have lost access to a login-protected route.
 
-HAProxy checks a login only at the start of a request. It notes each open request in a table, which is compared with the
-present members and tokens. Source: management manual of HAProxy 2.6, §9.3.
+HAProxy checks a login only at the start of a request. It records each open request in a stick table, which this module
+compares with the current group members and revoked tokens. Source: management manual of HAProxy 2.6, §9.3.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _STREAM = re.compile(r"^(0x[0-9a-f]+): proto=\S+ src=(\S+) fe=\S+ be=(\S+)", re.
 
 
 class LoginStreams:
-    """Looks at the open requests of all workers every `LOOK_S`, while a route has a login."""
+    """Checks the open requests of all workers every `LOOK_S` seconds, while any route requires a login."""
 
     def __init__(self, haproxy: Haproxy) -> None:
         self._haproxy = haproxy
@@ -35,7 +35,7 @@ class LoginStreams:
         self._needed = trio.Event()
 
     def note(self, routes: Mapping[str, HttpRoute], logins: Logins) -> None:
-        """Note the routes with a login, by target, and who has access now."""
+        """Record the login-protected routes, by target name, and who currently has access."""
         self._routes, self._logins = routes, logins
         if routes:
             self._needed.set()

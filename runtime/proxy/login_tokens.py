@@ -1,12 +1,12 @@
-"""The signed values of the login in front of routes, as the API reads and writes them. Pure.
+"""Creates and verifies, for the API, the signed tokens used to log in to protected routes. Does no I/O.
 
-ticket   ``EXPIRY.STATE.ROUTE.URL``: HAProxy sends a browser to the dashboard with it. Only a URL that has reached a
-         route with a login gets a ticket, so the dashboard redirects nowhere else.
-code     ``EXPIRY.STATE.RANDOM.SESSION``: the API sends the browser back with it.
-session  ``EXPIRY.TOKEN_ID.SUBJECT``: HAProxy exchanges the code for this cookie.
+- ticket, ``EXPIRY.STATE.ROUTE.URL``: HAProxy redirects the browser to the dashboard with a ticket. Tickets are issued
+  only for URLs that reached a login-protected route, so the dashboard cannot redirect anywhere else.
+- code, ``EXPIRY.STATE.RANDOM.SESSION``: the API redirects the browser back to the route with a code.
+- session, ``EXPIRY.TOKEN_ID.SUBJECT``: HAProxy exchanges the code for this cookie.
 
-Each ends with a dot and the HMAC of ``KIND|HOST|FIELDS``; a ticket's HOST is empty. STATE is the hash of a random
-cookie of the browser, so a code is of no use in any other. Times are Unix times in whole seconds.
+Each token ends with a dot and the HMAC of ``KIND|HOST|FIELDS``; for a ticket, HOST is empty. STATE is the hash of a
+random browser cookie, so a code is useless in any other browser. Times are Unix times in whole seconds.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ TICKET_LIFETIME_S = 3600
 """How long a user may take to log in."""
 _TICKET = re.compile(r"([0-9]{1,12})\.([0-9A-F]{64})\.([0-9a-f]{32})\.([A-Za-z0-9_-]+)\.[0-9A-F]{64}")
 _URL = re.compile(r"https://[a-z0-9_.-]+(:[0-9]+)?/[^?\\]*(\?.*)?")
-"""Browsers read a backslash in a path as a slash, which could lead them to another route."""
+"""Rejects backslashes in the path: browsers treat them as slashes, which could select another route."""
 
 
 class Ticket(Struct, frozen=True, kw_only=True):
-    """A browser's wish to open `url`. `route_id` is the result of `identify_route` for the route that has it."""
+    """A browser's request to open `url` after login. `route_id` is `identify_route` of the matching route."""
 
     state: str
     route_id: str
@@ -44,7 +44,10 @@ class Ticket(Struct, frozen=True, kw_only=True):
 
 
 def derive_key(token_key: bytes) -> bytes:
-    """Return the key of all three values. HAProxy holds it, so it must not reveal the key of the API's tokens."""
+    """Derive the key that signs tickets, codes and sessions.
+
+    HAProxy holds this key, so it must not reveal the key that signs API tokens.
+    """
     return hmac.digest(token_key, b"route logins", hashlib.sha256)
 
 
@@ -53,7 +56,10 @@ def identify_route(route: HttpRoute) -> str:
 
 
 def make_subject(user: User) -> str:
-    """Return ``NAME~DIGEST``. It changes when the user's tokens become invalid. NAME is in base64url."""
+    """Return the user's session identity, ``NAME~DIGEST``, with NAME in base64url.
+
+    The result changes when the user's tokens are invalidated.
+    """
     name = base64.urlsafe_b64encode(quote(user.username, safe="@+").encode()).decode().rstrip("=")
     credentials = repr((user.id, user.credentials_version, user.created_at_s)).encode()
     return f"{name}~{hashlib.blake2s(credentials, digest_size=12).hexdigest()}"
@@ -65,7 +71,7 @@ def sign(key: bytes, kind: str, host: str, fields: str) -> str:
 
 
 def read_ticket(text: str, *, key: bytes, now_s: float) -> Ticket:
-    """Check a ticket. Raises ValueError with the reason."""
+    """Verify and parse a ticket. Raises ValueError with the reason if it is invalid."""
     found = _TICKET.fullmatch(text)
     if found is None or not hmac.compare_digest(text, sign(key, "ticket", "", text.rpartition(".")[0])):
         raise ValueError("expected the ticket from an app's redirect")
@@ -81,7 +87,10 @@ def read_ticket(text: str, *, key: bytes, now_s: float) -> Ticket:
 def make_return_url(
     ticket: Ticket, user: User, *, token_id: str, expires_at_s: float, key: bytes, now_s: float, random: str
 ) -> str:
-    """Return the ticket's URL with a code, for a session that ends with the user's token. `random` is hexadecimal."""
+    """Return the ticket's URL with a login code appended.
+
+    The resulting session expires with the user's token. `random` must be hexadecimal.
+    """
     session = f"{int(expires_at_s)}.{token_id}.{make_subject(user)}"
     code = sign(key, "code", ticket.host, f"{int(now_s) + CODE_LIFETIME_S}.{ticket.state}.{random}.{session}")
     return f"{ticket.url}{'&' if '?' in ticket.url else '?'}{CODE_PARAMETER}={code}"

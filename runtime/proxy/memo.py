@@ -1,4 +1,4 @@
-"""Keeps what was computed for each target, so that a new route does not cost as much as all others together."""
+"""Caches proxy configuration per route target, so that adding a route does not recompute all the others."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ _Arguments = TypeVarTuple("_Arguments")
 
 
 class Memo:
-    """The last result of pure functions, by a name such as that of a target.
+    """Caches the last result of each pure function per name, such as a target's name.
 
-    Arguments are compared, which is quick for those that are the same objects as before. Nobody may change an argument
-    or a result afterwards.
+    A result is reused if the arguments compare equal, which is fast for identical objects. Callers must not mutate an
+    argument or a result afterwards.
     """
 
     def __init__(self) -> None:
@@ -29,7 +29,7 @@ class Memo:
         return result
 
     def keep(self, names: Set[str]) -> None:
-        """Forget the results for all other names."""
+        """Evict the cached results for all names except `names`."""
         for results in self._results.values():
             for name in results.keys() - names:
                 del results[name]

@@ -1,7 +1,7 @@
-"""Observes the responses of this node's proxy, and reports to the cluster when their state changes.
+"""Monitors the health of the routes in this node's proxy, and reports changes to the cluster.
 
-It reads the proxy's counters, and requests each route now and then, so that a site without visitors is observed, too.
-While a project is being deployed, it does both every second.
+The observer reads the proxy's response counters, and also probes each route periodically, so that sites without
+visitors are monitored too. While a project is being deployed, it does both every second.
 """
 
 from __future__ import annotations
@@ -36,28 +36,31 @@ from runtime.proxy.route_watch import BUCKET_S, RECHECK_S, Probe, RouteWatch, Ve
 from runtime.waiting import wait_first
 
 PROBES_PER_BUCKET = 15
-"""Of the routes that work, those that have waited longest are probed at the end of each bucket."""
+"""How many healthy routes are probed at the end of each time bucket, least recently probed first."""
 QUICK_S = 1.0
 _MOST_QUICK = 20
-"""The probes of a second for routes that are being deployed."""
+"""Maximum probes per second for routes that are new or being deployed."""
 _FIRST_S = 60.0
-"""For how long a new route is probed every second until it works."""
+"""How long a new route is probed every second while it is not yet working."""
 _MOST_REPORTS = 500
 _NO_REQUESTS = Requests()
 _UNREPORTED = DomainHealth(domain="")
 
 
 def _find_bucket_end_s() -> float:
-    """Return by trio's clock when the wall clock is next at a multiple of BUCKET_S, and the history reads, too."""
+    """Return the trio time at which the wall clock next reaches a multiple of BUCKET_S.
+
+    The metrics history reads the counters at the same moments.
+    """
     return trio.current_time() + QUICK_S + -(clock.now_s() + QUICK_S) % BUCKET_S
 
 
 class _Route:
-    """What the observer knows about a target.
+    """The observer's state for one route target.
 
     Attributes:
-        judged_s: since when its errors are news, by trio's clock.
-        refusals: how many probes in a row the proxy did not take. A reload may close the connection of one.
+        judged_s: the trio time since which the route's errors count against its health.
+        refusals: consecutive probes that the proxy did not accept. A reload may close a single probe's connection.
         deployments: as in `Trouble`.
     """
 
@@ -87,7 +90,10 @@ class _Route:
 
 
 class DomainObserver:
-    """Keeps this node's part of `State.domain_health` true. `caught_up` returns when the replica is up to date."""
+    """Keeps this node's entries in `State.domain_health` up to date.
+
+    `caught_up` returns once the node's copy of the cluster state is current.
+    """
 
     def __init__(
         self,
@@ -128,7 +134,10 @@ class DomainObserver:
                     await self._rest(news, changing, bucket_ends_s)
 
     async def _rest(self, news: int, changing_apps: object, until_s: float) -> None:
-        """Wait for news of the proxy or of deployments. A node without domains does not wake otherwise."""
+        """Wait until `until_s`, or until the proxy's routes or the deployments change.
+
+        A node without domains waits only for a change in the proxy, with no timeout.
+        """
         of_proxy = partial(self._proxy.wait_news, news)
         if not self._routes and not self._fsm.state.domain_health:
             await of_proxy()
@@ -137,7 +146,7 @@ class DomainObserver:
             await wait_first(of_proxy, partial(self._fsm.wait_for_change, changing_apps=changing_apps))
 
     async def _look(self, nursery: trio.Nursery, *, ends_bucket: bool) -> bool:
-        """Count the responses, and begin the probes that are due. Return whether to look again in a second."""
+        """Count responses and start any due probes. Return whether to poll again in one second."""
         config = self._proxy.config
         if config is not None or not self._proxy.open_ports:
             self._follow(() if config is None else config.targets)
@@ -171,12 +180,12 @@ class DomainObserver:
                 target, rows.get(target.route.domain), self._node_id, totals.get(target.name, _NO_REQUESTS)
             )
             if not route.answers:
-                # The reload may have brought its certificate.
+                # The reload may have loaded the route's certificate.
                 route.probed_s = -math.inf
             route.target, self._routes[target.name] = target, route
 
     def _update_judged(self, state: State, config: Config, route: _Route) -> bool:
-        """Decide whether errors of the route are news. They are not while its first or its next replica starts."""
+        """Update and return whether the route's errors count. They do not while its first or next replica starts."""
         target, was_judged = route.target, route.is_judged
         app = state.apps.get(target.app)
         if target.app == API or target.route.redirect is not None:
@@ -230,14 +239,14 @@ class DomainObserver:
         route.is_probing, route.refusals = False, route.refusals + 1 if probe is None else 0
         if probe is None:
             return
-        # A server of gRPC may reset a request that is none of its kind.
+        # A gRPC server may reset a request that is not gRPC.
         if route.target.route.scheme == "h2c" and not route.target.route.probe and probe.status == 502:
             probe = Probe(200, probe.began_s, probe.ended_s)
         if route.is_judged:
             self._note(route, partial(route.watch.note_probe, probe))
 
     def _note(self, route: _Route, add_evidence: Callable[[], None]) -> None:
-        """Add evidence to the route's watch, and remember the deployments with which a trouble begins."""
+        """Add evidence to the route's watch, and record which deployments were running when a failure began."""
         before = route.watch.verdict, route.answers
         has_worked = route.watch.has_worked
         add_evidence()
@@ -249,7 +258,7 @@ class DomainObserver:
             self._news.set()
 
     async def _report(self) -> None:
-        """Runs beside the looks, which must keep their pace without a leader."""
+        """Report health changes to the cluster, in a separate task so that polling continues without a leader."""
         while True:
             await self._news.wait()
             self._news = trio.Event()
@@ -260,7 +269,7 @@ class DomainObserver:
 
     def _list_differences(self) -> Iterator[DomainReport]:
         if self._proxy.config is None and self._proxy.open_ports:
-            return  # The proxy of an earlier daemon goes on, and so do its reports.
+            return  # An earlier daemon's proxy is still running, so its reports remain valid.
         state = self._fsm.state
         answered, troubles = set[str](), dict[str, tuple[Trouble, ...]]()
         for route in self._routes.values():

@@ -1,8 +1,9 @@
-"""Limits the workers that reloads leave behind.
+"""Limits the old HAProxy workers that reloads leave running.
 
-HAProxy cannot hand a connection to another process, so an old worker lives until its last connection ends. Its own
-limits go by age and by the number of reloads, and would cut a WebSocket because other apps have changed. These go by
-the number of workers that are left, and by the route of each connection.
+HAProxy cannot hand a connection to another process, so an old worker lives until its last connection ends. HAProxy's
+own limits are based on age and reload count, and would close a WebSocket just because other apps changed. The limits
+here are based on the number of remaining workers, and on whether each connection's route or its access rules (guards)
+have changed.
 """
 
 from __future__ import annotations
@@ -24,22 +25,25 @@ from runtime.supervision.problems import end_problem, note_problem
 log = structlog.get_logger()
 
 MAX_OLD_WORKERS = 64
-"""Each keeps a copy of its configuration in memory."""
+"""Limited because each old worker keeps a copy of its configuration in memory."""
 LOOK_S = 60.0
-"""How often the guards of the workers are compared with the current ones."""
+"""How often the workers' access rules are compared with the current rules."""
 
 
 def find_outdated(loaded: Set[str], current: Set[str]) -> set[str]:
-    """Return the targets in `loaded` that are gone or lack a guard of `current`. Both are `Config.guards`."""
+    """Return the targets in `loaded` that were removed or lack an access rule of `current`.
+
+    Both arguments are values of `Config.guards`.
+    """
     removed = {line for line in loaded - current if "=" not in line}
     return removed | ({line.partition("=")[0] for line in current - loaded} & loaded)
 
 
 class OldWorkers:
-    """Ends surplus workers, and the connections of routes that were removed or have got another guard.
+    """Terminates excess old workers, and closes connections whose route was removed or has new access rules.
 
     Args:
-        folder: has the files of the configuration.
+        folder: the directory of the configuration files.
     """
 
     def __init__(self, haproxy: Haproxy, folder: Path) -> None:
@@ -47,14 +51,14 @@ class OldWorkers:
         self._folder = folder
         self._guards: Set[str] | None = None
         self._outdated_at_s: dict[tuple[int, str], float] = {}
-        """When a target of a worker was first found outdated."""
+        """When each (worker, target) pair was first found to be outdated."""
 
     def note_guards(self, guards: Set[str]) -> None:
-        """Note `Config.guards` of the configuration that was loaded last; none if HAProxy was told to stop."""
+        """Record `Config.guards` of the most recently loaded configuration; empty if HAProxy was told to stop."""
         self._guards = guards
 
     async def limit(self) -> None:
-        """End the old workers with the fewest open requests and WebSockets, as far as there are too many.
+        """Terminate old workers above the limit, starting with those that have the fewest open streams.
 
         Raises ProxyError, OSError.
         """
@@ -91,7 +95,7 @@ class OldWorkers:
             streams = await list_streams(self._haproxy, worker) if outdated else {}
             for target in outdated.intersection(streams.values()):
                 since_s = found[worker, target] = self._outdated_at_s.get((worker, target), now_s)
-                # The change may be one look older, and the next look would be too late.
+                # The change may be up to one poll interval older, and the next poll would be too late.
                 if now_s - since_s + 2 * LOOK_S >= OLD_GUARDS_S:
                     own = [stream for stream, each in streams.items() if each == target]
                     log.info("proxy_connections_cut", count=len(own), reason=f"{target} is gone or has another guard")

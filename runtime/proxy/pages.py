@@ -1,6 +1,7 @@
-"""The pages that visitors get in place of an app, and the rules that send them. Pure.
+"""Generates the proxy's error and maintenance pages, and the HAProxy rules that serve them. Does no I/O.
 
-Only the proxy's own errors get a page. Those of a replica pass unchanged, because its clients may read them.
+Only errors that the proxy generates get a page. A replica's errors pass through unchanged, because its clients may
+parse them.
 """
 
 from __future__ import annotations
@@ -31,18 +32,18 @@ _MAINTENANCE = _TEMPLATE.format(title="This site is under maintenance", text="It
 
 
 def make_files(pages: Iterable[DomainPage]) -> dict[str, str]:
-    """Return the contents of the files that the rules of `pages` and the default rules name, by name."""
+    """Return the HTML files for `pages` and for the default pages, by file name."""
     return {_name_file(html): html for html in (_UNAVAILABLE, _MAINTENANCE, *(page.html for page in pages)) if html}
 
 
 def write_error_rules(folder: Path, html: str = _UNAVAILABLE) -> Iterator[str]:
-    """Yield the lines of a backend or of the defaults that answer the proxy's own errors with a page."""
+    """Yield the backend or defaults lines that serve `html` for errors that the proxy generates."""
     for status in _STATUSES:
         yield f"http-error status {status} {_HEADERS} file {folder}/{_name_file(html)}"
 
 
 def write_rules(page: DomainPage, folder: Path) -> Iterator[str]:
-    """Yield the lines of a backend with `page`."""
+    """Yield the backend lines that serve a domain's maintenance page or custom error page."""
     if page.maintenance:
         file = _name_file(page.html or _MAINTENANCE)
         yield f"http-request return status 503 {_HEADERS} hdr Retry-After {_RETRY_AFTER_S} file {folder}/{file}"

@@ -1,13 +1,16 @@
-"""Chooses the route of a request by its path, so that no spelling avoids a guard. Pure.
+"""Generates HAProxy's path routing rules, so that no alternative spelling of a path bypasses access control.
 
-Servers read paths differently, so a domain with a guarded path compares three readings:
+A guarded path is one whose route has access control. Servers interpret paths differently, so for a domain with a
+guarded path, the rules compare three interpretations:
 
-usual   decoded once, with repeated slashes merged. It chooses the route.
-folded  as the most lenient servers read it: decoded repeatedly, in lower case, with backslashes as slashes, and without
-        `;` parameters, control characters, and dots at the ends of segments. A guard also gets these requests.
-strict  as servers read it for which `%2F` and `//` do not separate segments. It must not leave a guarded path.
+- usual: decoded once, with repeated slashes merged. This one selects the route.
+- folded: as the most lenient servers read it. The path is decoded repeatedly and lowercased, backslashes become
+  slashes, and `;` parameters, control characters and trailing dots of segments are removed. If this matches a guarded
+  path, the guarded route gets the request.
+- strict: as read by servers for which `%2F` and `//` do not separate segments. If this matches a guarded route, the
+  usual interpretation must select the same route.
 
-Paths whose meaning depends on the order of these steps are refused.
+Paths whose meaning depends on the order of these steps are rejected. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -23,26 +26,26 @@ from runtime.proxy.plan import RouteTarget
 
 _OPEN = "open"
 _REFUSE = "!"
-"""Begins the values of guards whose other spellings are refused instead of routed."""
+"""Prefix for the map values of guarded routes whose alternative spellings are rejected instead of routed."""
 _NOT_FOUND = "!{ var(txn.target) -m found }"
 _WATCHED = "{ var(txn.watched) -m found }"
 _REFUSAL = "http-request deny deny_status 400 if"
 _LONGEST = 2100
-"""Of a path, in bytes: what keys can have."""
+"""Maximum number of path bytes in a map key."""
 _LONGEST_REQUESTED = 16384
-"""Of a request's path, in bytes. `_DECODE` may triple it, and HAProxy would silently cut what exceeds a buffer."""
+"""Maximum request path length in bytes. `_DECODE` may triple it, and HAProxy silently truncates at the buffer size."""
 _DECODINGS = 3
 _DECODE = 'regsub("%(?![0-9a-f]{2})",%25,gi),url_dec'
-"""Leaves a `%` that begins no escape as it is. `url_dec` alone would fail."""
+"""URL-decodes a path, leaving any `%` that starts no valid escape unchanged. `url_dec` alone would fail on it."""
 _AMBIGUOUS = r"(?i)%00|%u[0-9a-f]{4}|%c[01]%[89ab]|^/[/\\]|/[^/;]*+;[^/]*?(%2f|%5c|\\)"
-"""NUL, other encodings of ASCII, a beginning that URL parsers take for a host, and a slash within a parameter."""
+"""Matches NUL, alternative encodings of ASCII, a prefix that URL parsers read as a host, or a slash in a parameter."""
 _CLIMBS = r"/[.][.]? *([/?#]|$)"
 _FOLDS = ((r"\x5c", "/"), (r";[^/]*", ""), (r"[\x01-\x1f\x7f]", ""))
 _LAST_FOLDS = ((r"[?#].*", ""), (r"(?<![. ])[. ]++(?=/|$)", ""), (r"/+", "/"), (r"(?<=.)/$", ""), (r"\x20", "+"))
 
 
 def route_key(route: HttpRoute) -> str:
-    """Return the key that begins the keys of the route's requests."""
+    """Return the route's map key, which is a prefix of the lookup keys of its requests."""
     return path_key(route.domain, _read(route.path), exact=route.exact)
 
 
@@ -60,9 +63,9 @@ def _folded_key(domain: str, path: str, *, exact: bool) -> str:
 
 
 def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
-    """Return the maps of `path_rules`, by file; none if no path is guarded.
+    """Return the map files that `path_rules` uses, by file name; empty if no path is guarded.
 
-    `targets` are those of the map of paths. Guards are identified by their `route_key`.
+    `targets` are the targets in the path map. Guarded routes are identified by their `route_key`.
     """
     guards: dict[str, dict[str, RouteTarget]] = {}
     for target in targets:
@@ -99,14 +102,17 @@ def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
 
 
 def _prefixes(key: str) -> list[str]:
-    """The keys that also match the requests of `key`, from the shortest to itself."""
+    """Return all keys that match the requests of `key`, from the shortest prefix to `key` itself."""
     start = key.index("/") + 1
     ends = [i + 2 for i in range(start, len(key), 2) if key[i : i + 2] == "2F"]
     return [key[:end] for end in ends] + ([key] if key.endswith(".") else [])
 
 
 def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterator[str]:
-    """The paths that `strip_path` turns into guarded paths of the same replicas: ``/api/admin`` for ``/admin``."""
+    """Yield keys for paths that `strip_path` rewrites to a guarded path on the same replicas.
+
+    For example, stripping ``/api`` turns ``/api/admin`` into the guarded path ``/admin``.
+    """
     route = target.route
     if not route.stripped or route.exact:
         return
@@ -122,14 +128,17 @@ def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterat
 
 
 def foreign_names(targets: Sequence[RouteTarget]) -> list[str]:
-    """Return the keys of the domains whose other paths must not go to a wildcard, since it is another tenant's."""
+    """Return the keys of domains whose unmatched paths must not fall through to another tenant's wildcard."""
     tenants = {target.route.domain: target.tenant for target in targets}
     names = (name for name, tenant in tenants.items() if tenants.get(wildcard_of(name), tenant) != tenant)
     return [path_key(name, b"/", exact=False) for name in names]
 
 
 def path_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: bool) -> Iterator[str]:
-    """Yield the rules for domains with several paths, and for wildcards. `maps`: file and condition."""
+    """Yield the routing rules for wildcards and for domains with several paths.
+
+    `maps` holds pairs of a map file and the condition under which it applies.
+    """
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.host) -m sub / }}"
     yield f"http-request return status 414 if {_NOT_FOUND} {{ path -m len gt {_LONGEST_REQUESTED} }}"
     yield _set("path", f"path,{_DECODE},regsub(/+,/,g)", _NOT_FOUND)
@@ -144,7 +153,7 @@ def path_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: boo
 
 def _guard_rules(folder: Path) -> Iterator[str]:
     def look_up(variable: str, key: str, file: str, *conditions: str) -> Iterator[str]:
-        """The guards of a wildcard count only for requests that no route of their own domain has."""
+        """Look up `key` in a map, using the wildcard's entry only if no route of the exact domain matches."""
         yield _set(variable, f"var(txn.{key}),map_beg({folder}/{file})", *conditions)
         missing = f"!{{ var(txn.{variable}) -m found }}"
         yield _set(variable, f"var(txn.{key}_any),map_beg({folder}/{file})", *conditions, missing, no_own_route)
@@ -153,7 +162,7 @@ def _guard_rules(folder: Path) -> Iterator[str]:
     yield _set("own", f"var(txn.key),map_beg({folder}/routes.paths)", _NOT_FOUND)
     yield _set("watched", f"var(txn.host),{hosts}", _NOT_FOUND)
     yield _set("watched", f"var(txn.host),regsub(^[^.]*,),{hosts}", _NOT_FOUND, no_own_route)
-    # Some servers take `admin/x` for `/admin/x`, and some `//x/admin` for `/admin` at the host `x`.
+    # Some servers read `admin/x` as `/admin/x`, and some read `//x/admin` as `/admin` on host `x`.
     usual = quoted(r"(?i)^(/|[*]$|https?://[^/?#\\]+(/|$))")
     yield f"{_REFUSAL} {_WATCHED} !{{ url -m reg {usual} }}"
     yield f"{_REFUSAL} {_WATCHED} {{ path -m sub '\\' }}"
@@ -176,7 +185,7 @@ def _guard_rules(folder: Path) -> Iterator[str]:
     leaves = f"!{{ var(txn.strictly) -m str {_OPEN} }} !{{ var(txn.strictly),strcmp(txn.route) eq 0 }}"
     yield f"{_REFUSAL} {{ var(txn.strictly) -m found }} {leaves}"
     avoids = "{ var(txn.guard) -m found } !{ var(txn.guard),strcmp(txn.cover) eq 0 }"
-    # With two guards in question, passing one of them is not enough.
+    # If two guarded routes could match, passing only one of them is not enough.
     yield f"{_REFUSAL} {avoids} {{ var(txn.guard) -m beg {quoted(_REFUSE)} }}"
     yield f"{_REFUSAL} {avoids} {{ var(txn.cover) -m sub / }}"
     yield _set("key", "var(txn.guard)", avoids)
@@ -187,7 +196,7 @@ def _substitutions(folds: Sequence[tuple[str, str]]) -> str:
 
 
 def _set_keys(variable: str, path: str, condition: str) -> Iterator[str]:
-    """Sets `variable` to the request's key in the form of `path_key`, and `variable`_any to that of its wildcard."""
+    """Yield rules that set `variable` to the request's `path_key`, and `variable`_any to its wildcard's key."""
     yield _set("hex", f"{path},bytes(0,{_LONGEST}),hex", condition)
     yield _set(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)
     yield _set(f"{variable}_any", f"var(txn.{variable}),regsub(^[^./]*,)", condition)

@@ -1,4 +1,4 @@
-"""The routes that this node answers, with the replicas behind them. Pure."""
+"""Computes the proxy's route targets: each route that this node serves, with its replicas. Does no I/O."""
 
 from __future__ import annotations
 
@@ -33,41 +33,41 @@ from runtime.proxy.auth_servers import Verifier, find_verifier
 from runtime.supervision.containment import Units
 
 API = ""
-"""The `app` of the target that leads to this node's API."""
+"""The `app` value of the target that routes to this node's API."""
 UNEXPECTED = "an unexpected error; see the node's log"
 PLAIN = "plain"
-"""The last part of the names of backends whose domains have no certificate."""
+"""Name suffix of backends whose domains have no certificate."""
 _DEFAULT_PAGE = DomainPage()
 
 
 class Hold(enum.IntEnum):
-    """Why new requests wait."""
+    """The reason why the proxy is holding (queueing) a route's new requests."""
 
     NONE = 0
     FOR_DEPENDENCY = 1
     FOR_REPLICA = 2
     FOR_RECOVERY = 3
-    """The replicas have failed while a dependency was interrupted, and need a moment after its return."""
+    """The replicas failed while a dependency was interrupted, and need time to recover after it returns."""
 
 
 class Replica(Struct, frozen=True):
-    """A replica that takes requests. With `weight` 0 it has no share of them, except from clients that stick to it."""
+    """A replica that accepts requests. With `weight` 0, it gets only requests from sticky clients."""
 
     backend: Backend
     weight: int
 
 
 class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
-    """A route of an app, with the replicas that answer it.
+    """A route of an app, with the replicas that serve it.
 
     Attributes:
         app: the app's key in the state, or `API`.
         strategy: how requests are distributed; see `Strategy`.
-        tenant: of the namespace, if it has one.
-        problem: why the route is left out; "" if it is not.
-        verifier: the server of the route's `forward_auth`, if it has that.
-        page: what visitors get in place of the app.
-        hold: whether new requests wait. Like `replicas`, it changes without a reload.
+        tenant: the tenant of the namespace, if any.
+        problem: why the route is not served; "" if it is.
+        verifier: the authentication server for the route's `forward_auth`, if configured.
+        page: the error or maintenance page that visitors get instead of the app.
+        hold: whether and why new requests are queued. Like `replicas`, it changes without a reload.
         is_single: whether the app has at most one replica.
     """
 
@@ -88,12 +88,12 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
         return self.app != API and not self.page.maintenance and self.route.hold_timeout_s > 0
 
     def omit_servers(self) -> RouteTarget:
-        """Return the target without what changes while the proxy runs."""
+        """Return a copy without `replicas` and `hold`, the fields that change without a reload."""
         return replace(self, replicas=(), hold=Hold.NONE) if self.replicas or self.hold else self
 
     @cached_property
     def name(self) -> str:
-        """Names the target in the proxy's configuration, figures and log; `app_of` returns the app in it."""
+        """The target's name in the proxy's configuration, metrics and log. `app_of` extracts the app from it."""
         if self.app == API:
             return "api"
         key = hashlib.blake2s(repr(self.route.key).encode(), digest_size=4).hexdigest()
@@ -102,7 +102,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
 
 
 def list_handed_over(before: Collection[str], after: Collection[str]) -> set[str]:
-    """Return those of the targets `before` whose route another app of their namespace has in `after`. All are names."""
+    """Return the target names in `before` whose route belongs to another app of the same namespace in `after`."""
 
     def drop_app(name: str) -> tuple[str, ...]:
         namespace, *rest = name.split(":")
@@ -113,13 +113,16 @@ def list_handed_over(before: Collection[str], after: Collection[str]) -> set[str
 
 
 def app_of(target: str) -> tuple[str, str] | None:
-    """Namespace and bare name of the app in the name of a target; None for the proxy's own answers."""
+    """Extract the namespace and unqualified app name from a target name; None for the proxy's own backends."""
     parts = target.split(":")
     return (parts[0], parts[1]) if len(parts) > 2 else None
 
 
 def api_target(domain: str, *, is_served: bool) -> RouteTarget:
-    """Return the target of the dashboard and the API. Streams such as logs may be silent for any time."""
+    """Return the target for the dashboard and the API.
+
+    It has the maximum timeout, because streams such as logs may be idle indefinitely.
+    """
     return RouteTarget(
         app=API,
         namespace=DEFAULT,
@@ -131,7 +134,7 @@ def api_target(domain: str, *, is_served: bool) -> RouteTarget:
 
 
 def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> tuple[RouteTarget, ...]:
-    """The targets of all routes of `app`. `before` is the last result."""
+    """Return the targets for all routes of `app`. `before` is the previous result."""
     if not app.spec.routes:
         return ()
     service = state.services.get(app.service_name)
@@ -173,14 +176,14 @@ def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> Hold:
         or ((each.replicas or each.hold) and Availability.INTERRUPTED in needed)
         for each in before
     )
-    # A new version that fails is broken by itself.
+    # A new version that fails is assumed to be broken, regardless of its dependencies.
     if is_recovering and not (app.rollout or Availability.DOWN in needed or is_switched_off(state, app)):
         return Hold.FOR_RECOVERY
     return Hold.FOR_REPLICA if own is Availability.INTERRUPTED else Hold.NONE
 
 
 def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
-    """Targets that keep other routes from getting the requests of `app`."""
+    """Return closed placeholder targets, which keep other routes from receiving the requests of `app`."""
     return tuple(
         RouteTarget(
             app=app.name, namespace=app.spec.namespace, route=route, strategy="", replicas=(), problem=UNEXPECTED
@@ -190,11 +193,14 @@ def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
 
 
 def _port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> int | None:
-    """The container port of replicas with `spec`, which may be older than the route and number its ports otherwise."""
+    """Return the container port that serves `route` on replicas that run `spec`.
+
+    `spec` may be older than the route, and may number its ports differently.
+    """
     if route.redirect is not None:
         return None
     if spec.routes is not newest.routes and route.key in spec.route_keys:
-        # Each version listens where its own route says, also before and after the deployment's promotion.
+        # Each version listens on the port from its own route, both before and after the deployment is promoted.
         own = next(each for each in spec.routes if each.key == route.key)
         if own.redirect is None:
             return spec.port_of(own)
@@ -212,21 +218,24 @@ def _strategy(service: Service | None) -> str:
 
 
 def _asks_any(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
-    """Whether a verifier of `targets` may have changed with the replicas of `apps`."""
+    """Return whether a change to the replicas of `apps` may affect a verifier of `targets`."""
     verifiers = (target.verifier for target in targets if target.verifier is not None)
     return bool(apps) and any(each.problem or not each.apps.isdisjoint(apps) for each in verifiers)
 
 
 def differ_in_servers_only(before: Sequence[RouteTarget], after: Sequence[RouteTarget]) -> bool:
-    """Whether the configuration of one app's targets stays the same, apart from its servers."""
-    # The guards of stripped paths depend on the ports of replicas.
+    """Return whether two versions of an app's targets produce the same configuration, apart from servers."""
+    # The access rules for stripped paths depend on the replicas' ports.
     if any(each.route.stripped for each in after) and any(each.route.is_guarded for each in after):
         return False
     return [each.omit_servers() for each in before] == [each.omit_servers() for each in after]
 
 
 class TargetChanges(Struct, frozen=True):
-    """What has changed. `targets` differ only in their replicas; anything else needs a full update of the proxy."""
+    """A set of changes to the route targets.
+
+    `targets` lists those that differ only in their replicas. Any other change sets `needs_full_update`.
+    """
 
     targets: list[RouteTarget]
     needs_full_update: bool
@@ -237,7 +246,7 @@ class TargetChanges(Struct, frozen=True):
 
 
 class TargetTable:
-    """All targets, by app."""
+    """All route targets, indexed by app and updated incrementally."""
 
     def __init__(self) -> None:
         self._state = State()
@@ -252,7 +261,10 @@ class TargetTable:
         return tuple(target for app in sorted(self._by_app) for target in self._by_app[app])
 
     def affected(self, state: State, touched_apps: Iterable[str]) -> set[str]:
-        """The apps to `update`: `touched_apps`, those written to since the last call, and some others."""
+        """Return the apps to pass to `update`: `touched_apps`, plus apps that are affected indirectly.
+
+        `touched_apps` are the apps that were written to since the last call.
+        """
         before, self._state = self._state, state
         apps = {*touched_apps, *self._apps.failed}
         if has_other_holders(before, state):
@@ -273,12 +285,12 @@ class TargetTable:
         return apps | {name for name in self._verified if _asks_any(self._by_app[name], apps)}
 
     def update(self, state: State, apps: Iterable[str]) -> TargetChanges:
-        """Make the targets of `apps` anew, and return what differs."""
+        """Recompute the targets of `apps`, and return the changes."""
         changed, needs_full_update = list[RouteTarget](), False
         for name in apps:
             app = state.apps.get(name)
             targets: tuple[RouteTarget, ...] = ()
-            # An app whose targets cannot be made keeps the closed ones.
+            # If computing an app's targets fails, the app keeps the closed placeholders.
             with self._apps.guard(name):
                 if app is not None:
                     targets = _closed_targets(app)

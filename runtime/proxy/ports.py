@@ -1,4 +1,4 @@
-"""The addresses at which the proxy listens, and whether its ports are free there."""
+"""Determines the proxy's listen addresses, and checks whether its ports are free on them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 
 
 def addresses_of(bind: str) -> tuple[str, ...]:
-    """The addresses that `bind` stands for. ``0.0.0.0`` and ``::`` are all of the machine, of both versions of IP."""
+    """Expand `bind` to listen addresses. ``0.0.0.0`` and ``::`` both mean all IPv4 and IPv6 addresses."""
     if bind not in _ALL:
         return (bind,)
     has_ipv6 = _IPV6_ADDRESSES.exists() and bool(_IPV6_ADDRESSES.read_text())
@@ -21,7 +21,7 @@ def addresses_of(bind: str) -> tuple[str, ...]:
 
 
 def check_free(addresses: Iterable[str], port: int) -> None:
-    """Raises OSError if the port cannot be opened, also where its holder lets others open it, too."""
+    """Raise OSError if the port cannot be opened exclusively, even if its current owner allows sharing."""
     for address in addresses:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -32,10 +32,10 @@ def check_free(addresses: Iterable[str], port: int) -> None:
 
 
 def check_shareable(address: str, port: int) -> None:
-    """Raises OSError unless HAProxy can open the port at a floating address, which it may have open already."""
+    """Raise OSError unless HAProxy can bind the port on a floating address, which it may have bound already."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
         for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):
             probe.setsockopt(socket.SOL_SOCKET, option, 1)
         probe.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
-        # It does not listen, because it would take a share of HAProxy's clients.
+        # Do not listen, because this socket would receive a share of HAProxy's connections.
         probe.bind((address, port))

@@ -1,6 +1,6 @@
-"""Sends the node's own requests to its proxy, at the ports that visitors use.
+"""Sends health probes from the node to its own proxy, on the ports that visitors use.
 
-All domains share a few connections, because a handshake of TLS costs as much as twenty requests.
+All domains share a few connections, because a TLS handshake costs as much as twenty requests.
 """
 
 from __future__ import annotations
@@ -20,16 +20,19 @@ from runtime.proxy.holding import PROBE_AGENT
 from runtime.proxy.route_watch import Probe
 
 TIMEOUT_S = 10.0
-"""Shorter than a bucket, so that a route that hangs is probed at the end of each."""
+"""Probe timeout. It is shorter than a metrics bucket, so a hanging route is still probed at the end of each bucket."""
 _LANES = 32
 _NEXT_LANE_S = 0.1
 _BODY_S = 0.05
 _BODY_BYTES = 256 << 10
-"""A longer or slower body is not awaited. That takes a new connection."""
+"""Larger or slower bodies are abandoned, and the next probe opens a new connection."""
 
 
 class Request(Struct, frozen=True, kw_only=True):
-    """A GET request for the target of that name. A quiet one is not logged. `port` speaks TLS if `is_secure`."""
+    """A GET probe for the route target named `target`.
+
+    If `is_quiet`, the probe is not written to the access log. If `is_secure`, `port` uses TLS.
+    """
 
     target: str
     host: str
@@ -40,11 +43,11 @@ class Request(Struct, frozen=True, kw_only=True):
 
 
 Note = Callable[[Request, Probe | None], None]
-"""Takes the result of a request; None if the proxy itself did not take it."""
+"""Callback for a probe's result, which is None if the proxy itself did not accept the request."""
 
 
 class Prober:
-    """Requests routes from the proxy at `address`."""
+    """Probes routes through the proxy at `address`."""
 
     def __init__(self, address: str) -> None:
         self._address = address
@@ -53,7 +56,7 @@ class Prober:
         self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
 
     async def probe(self, requests: Sequence[Request], note: Note) -> None:
-        """Send all requests. They go one after the other, and by more connections if some take long."""
+        """Send all requests sequentially, opening additional connections if some are slow."""
         waiting = deque(requests)
         async with trio.open_nursery() as nursery:
             for _ in range(_LANES):
@@ -84,7 +87,7 @@ class Prober:
                 await trio.aclose_forcefully(stream)
 
     async def _send(self, request: Request, streams: dict[int, trio.abc.Stream]) -> Probe | None:
-        """Send `request` by the stream of its port, which stays in `streams` if it can take another one."""
+        """Send `request` on the stream for its port. The stream stays in `streams` if it can be reused."""
         began_s, stream, is_reusable = trio.current_time(), streams.pop(request.port, None), False
         parser, probe = h11.Connection(h11.CLIENT), None
         try:
@@ -108,7 +111,7 @@ class Prober:
     async def _connect(self, request: Request) -> trio.abc.Stream:
         plain = trio.socket.socket(socket.AF_INET6 if ":" in self._address else socket.AF_INET)
         try:
-            # The proxy knows the node's own requests by this address.
+            # The proxy recognizes the node's own requests by this source address.
             await plain.bind((self._address, 0))
             await plain.connect((self._address, request.port))
         except BaseException:
@@ -129,14 +132,14 @@ def _encode(parser: h11.Connection, request: Request) -> bytes:
 
 
 async def _read_event(stream: trio.abc.ReceiveStream, parser: h11.Connection) -> object:
-    """Return the next part of the response. Raises h11.ProtocolError, also if the connection ends before it."""
+    """Return the response's next h11 event. Raises h11.ProtocolError, including if the connection closes early."""
     while (event := parser.next_event()) is h11.NEED_DATA:
         parser.receive_data(bytes(await stream.receive_some()))
     return event
 
 
 async def _skip_body(stream: trio.abc.ReceiveStream, parser: h11.Connection) -> bool:
-    """Return whether the body has ended, and the connection can take another request."""
+    """Discard the response body. Return whether it ended, so that the connection can be reused."""
     left = _BODY_BYTES
     with trio.move_on_after(_BODY_S):
         while left > 0 and isinstance(event := await _read_event(stream, parser), h11.Data):

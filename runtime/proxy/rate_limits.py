@@ -1,8 +1,8 @@
-"""The table and the rules that limit the request rate of each client of a route. Pure.
+"""Generates the HAProxy stick table and rules for a route's per-client rate limit. Does no I/O.
 
-HAProxy's own rates are sliding windows, which have no separate burst. These rules are a token bucket in the form of the
-generic cell rate algorithm: the table has the time at which a client's bucket is full again. Its values have 32 bits,
-so times are in ticks, modulo 2³².
+HAProxy's built-in rates are sliding windows, which have no separate burst size. These rules instead implement a token
+bucket with the generic cell rate algorithm (GCRA): the table stores the time at which each client's bucket is full
+again. Table values have 32 bits, so times are in ticks, modulo 2³².
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ _MASK = 2**32 - 1
 
 
 def name_table(target: RouteTarget) -> str:
-    """Return the name of the backend with the table. It has no colon, so figures count it for no app."""
+    """Return the name of the backend that holds the target's stick table.
+
+    The name has no colon, so request metrics do not attribute the backend to an app.
+    """
     return f"rate-{hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()}"
 
 
@@ -28,14 +31,14 @@ def write_table(limit: RateLimit) -> str:
 
 
 def write_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
-    """Yield the rules of the target's backend."""
+    """Yield the rate limit rules for the target's backend."""
     # HAProxy 2.6 has three counters. Basic authentication uses 0, tunnels use 1, and the cluster's login uses 2.
     counter = 0 if target.route.login_groups else 2
     tick_us = max(1, int(limit.interval_s * 1e6 / _TICKS_PER_REQUEST))
     cost = max(1, round(limit.interval_s * 1e6 / tick_us))
     # Traefik admits a request that is up to half an interval early.
     most_debt = (limit.capacity - 1) * cost + cost // 2
-    # Greater debts are times in the past. The second allows for threads whose clocks differ.
+    # Larger debts are wrapped-around times in the past. The extra second allows for clock skew between threads.
     horizon = most_debt + cost + 1_000_000 // tick_us
     yield f"http-request track-sc{counter} src table {name_table(target)}"
     yield f"http-request set-var(txn.tick) date(0,us),div({tick_us})"

@@ -1,4 +1,4 @@
-"""Finds the routes for which HAProxy refuses a configuration, and words the problems of routes for users. Pure."""
+"""Finds the routes that make HAProxy reject a configuration, and formats route problems for users."""
 
 from __future__ import annotations
 
@@ -9,13 +9,16 @@ from runtime.proxy.plan import RouteTarget
 _LONGEST_REASON = 300
 _WITH_REASONS = 4000
 _LONGEST_REPORT = 16_000
-"""In characters. Beyond `_WITH_REASONS`, domains are only named."""
+"""Limits in characters. Once the report exceeds `_WITH_REASONS`, further domains get only a generic reason."""
 
 
 async def find_refused(
     targets: Sequence[RouteTarget], check: Callable[[Sequence[RouteTarget]], Awaitable[str]]
 ) -> dict[str, str]:
-    """Return why targets are refused, by their names. `check` returns HAProxy's complaint about some, or ""."""
+    """Bisect `targets` to find those that HAProxy rejects, and return its errors by target name.
+
+    `check` returns HAProxy's error for a subset of the targets, or "" if they are valid.
+    """
     complaint = await check(targets)
     if not complaint:
         return {}
@@ -26,7 +29,10 @@ async def find_refused(
 
 
 def choose_reasons(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return the first problem of each domain, short enough for a node's condition. `problems`: domain, reason."""
+    """Return the first problem of each domain, truncated to fit in a node condition.
+
+    `problems` holds pairs of domain and reason.
+    """
     reasons, length = dict[str, str](), 0
     for domain, whole in problems:
         if domain not in reasons:
@@ -40,5 +46,5 @@ def choose_reasons(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
 
 
 def describe_reasons(reasons: Mapping[str, str]) -> str:
-    """Return the message of the condition. The reason under "" concerns all domains."""
+    """Format `reasons` as the node condition's message. The reason with key "" applies to all domains."""
     return "; ".join(f"{domain}: {reason}" if domain else reason for domain, reason in reasons.items())

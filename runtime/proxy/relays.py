@@ -1,4 +1,4 @@
-"""Unix sockets through which the proxy reaches this node's API, and replicas that no overlay connects to it."""
+"""Unix sockets through which HAProxy reaches this node's API, and replicas outside the overlay network."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from runtime.supervision.workers import Workers
 log = structlog.get_logger()
 
 Handler = Callable[[trio.SocketStream], Awaitable[None]]
-"""Takes over an accepted connection."""
+"""A function that handles an accepted connection."""
 _BACKLOG = 512
 _ACCEPT_PAUSE_S = 0.1
 
 
 class Relays:
-    """One socket for each replica and port, one for the API, and one for durable responses.
+    """Serves the relay sockets: one per replica and port, one for the API, and one for durable responses.
 
     Args:
-        folder: is made for the sockets.
-        user: who may connect beside the daemon's own user.
-        gate: serves the socket of durable responses.
+        folder: the directory to create for the sockets.
+        user: a user who may connect, in addition to the daemon's own user.
+        gate: the handler for the durable responses socket, which confirms that writes are replicated.
         idle_s: close a connection after this long without data.
     """
 
@@ -50,12 +50,15 @@ class Relays:
         self._listeners: dict[Path, trio.SocketListener] = {}
 
     def path(self, backend: Backend) -> Path:
-        """Stays the same for as long as the replica exists."""
+        """Return the socket path for a replica's port. It is stable for the replica's lifetime."""
         name = f"{backend.task_id}:{backend.container_port}"
         return self._folder / hashlib.blake2s(name.encode(), digest_size=8).hexdigest()
 
     async def update(self, backends: Iterable[Backend], nursery: trio.Nursery, *, api: Handler | None = None) -> None:
-        """Serve exactly `backends` and `api`, with tasks in `nursery`. Other open connections go on. Raises OSError."""
+        """Open and close sockets so that exactly `backends` and `api` are served, by tasks in `nursery`.
+
+        Established connections are not interrupted. Raises OSError.
+        """
         wanted: dict[Path, Handler] = {self.path(backend): partial(self._connect, backend) for backend in backends}
         if api is not None:
             wanted[self.api_path] = api
@@ -78,7 +81,7 @@ class Relays:
                 path.unlink(missing_ok=True)
 
     def forget(self) -> None:
-        """Note that the nursery has ended, so that the next update opens all sockets again."""
+        """Close all sockets after the nursery has ended, so that the next update reopens them."""
         self._workers = None
         while self._listeners:
             self._listeners.popitem()[1].socket.close()

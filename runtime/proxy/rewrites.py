@@ -1,7 +1,9 @@
-"""The rules that rewrite paths and redirect URLs by regular expressions. Pure. All functions raise Unencodable.
+"""Generates the HAProxy rules for regex path rewrites and URL redirects.
 
-A pattern may hide paths or confine clients to a folder. So it gets the path in one spelling, as in Traefik, and a
-request is refused if its path climbs or if the pattern cannot be evaluated.
+A pattern may be used to hide paths or to confine clients to a directory. It is therefore matched against a normalised
+path, as in Traefik, and a request is rejected if it attempts path traversal or if the pattern cannot be evaluated.
+
+Does no I/O. All functions raise Unencodable for values that cannot be written safely.
 """
 
 from __future__ import annotations
@@ -15,9 +17,11 @@ from runtime.proxy.encoding import quoted
 from runtime.proxy.forward_auth import CLIMBS
 
 _LONGEST = 8192
-"""Of a text for a pattern, in bytes. HAProxy would silently cut a replacement that exceeds its buffer."""
+"""Maximum bytes of text to match against a pattern. HAProxy silently truncates a replacement that exceeds its
+buffer.
+"""
 _MAX_STEPS = 2_000_000
-"""Of PCRE's backtracking for one pattern. They take a few milliseconds."""
+"""Maximum PCRE backtracking steps for one pattern. This many take a few milliseconds."""
 _DECODE_UNRESERVED = 'regsub("%(?!2[de]|3[0-9]|[46][1-9a-f]|[57][0-9a]|5f|7e)",%25,gi),url_dec'
 _ESCAPE = re.compile("%[0-9A-Fa-f]{2}")
 _NOT_AFTER_MATCH = r"(?:(?!\A)|^)"
@@ -26,7 +30,7 @@ _REFUSE_CLIMBING = f"http-request deny deny_status 400 if {{ path -m reg {quoted
 
 
 def write_normalisation(route_path: str) -> Iterator[str]:
-    """Yield the rules that must precede the others: they decode unreserved characters and merge slashes."""
+    """Yield the rules that decode unreserved characters and merge slashes. They must precede the other rules."""
     yield f"http-request return status 414 if {{ path -m len gt {_LONGEST} }}"
     yield _REFUSE_CLIMBING
     yield _set("subject", f"path,{_DECODE_UNRESERVED},regsub(/+,/,g)")
@@ -37,7 +41,7 @@ def write_normalisation(route_path: str) -> Iterator[str]:
 
 
 def normalise(path: str) -> str:
-    """Return `path` as the rules of `write_normalisation` leave it."""
+    """Return `path` normalised in the same way as by the rules of `write_normalisation`."""
 
     def decode(escape: re.Match[str]) -> str:
         character = unquote(escape[0])
@@ -63,7 +67,7 @@ def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
 
 
 def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
-    """Yield the rules that apply all `rewrites` in turn."""
+    """Yield the rules that apply all `rewrites` in order."""
     yield _set("original_path", "path")
     for rewrite in rewrites:
         yield _set("subject", "path")
@@ -77,7 +81,7 @@ def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
 
 
 def _substitute(pattern: str, to: str) -> Iterator[str]:
-    """Set `txn.replaced` to `txn.subject` with all matches replaced."""
+    """Yield the rules that set `txn.replaced` to `txn.subject` with all matches replaced."""
     is_bounded = f"{{ var(txn.subject) -m len le {_LONGEST} }} {{ var(txn.subject) -m reg {quoted(_bound(pattern))} }}"
     yield f"http-request return status 414 unless {is_bounded}"
     replacement = GROUP_REFERENCE.sub(lambda group: f"\\{group[1] or group[2]}", to)
@@ -85,13 +89,13 @@ def _substitute(pattern: str, to: str) -> Iterator[str]:
 
 
 def _bound(pattern: str) -> str:
-    """Return a pattern that matches a text if all ways in which `pattern` may match it can be tried in `_MAX_STEPS`.
+    """Return a regex that matches a text only if `pattern` can be fully evaluated on it within `_MAX_STEPS`.
 
-    HAProxy takes an aborted search for no match, and one route's pattern must not stall the proxy of all others.
+    HAProxy treats an aborted search as no match, and one route's pattern must not stall the proxy for all other routes.
     """
 
     def enclose(token: re.Match[str]) -> str:
-        # PCRE does not count the steps of a repeat that a plain character follows.
+        # PCRE does not count the steps of a repetition that is followed by a literal character.
         return f"(?:{token[0]})" if token["repeat"] else token[0]
 
     return f"(*LIMIT_MATCH={_MAX_STEPS})(*NO_AUTO_POSSESS)^(?:.*?(?:{PATTERN_TOKEN.sub(enclose, pattern)})(?!)|)"

@@ -1,7 +1,8 @@
-"""Decides from probes and from visitors' responses whether a route works. Pure.
+"""Decides whether a proxy route is healthy, from probes and from the responses to visitors. Does no I/O.
 
-Either may find a trouble alone: a broken front page may hide among static files that load, and a broken path is not the
-one that is probed. A trouble is lasting after about half a minute, which is longer than a fail-over takes.
+Either source alone can detect a failure: a broken front page may be masked by static files that load, and a broken path
+may not be the probed one. A failure counts as persistent after about half a minute, which is longer than a failover
+takes.
 """
 
 from __future__ import annotations
@@ -11,23 +12,23 @@ from collections import deque
 from msgspec import Struct
 
 BUCKET_S = 15.0
-"""The interval over which visitors' responses are added up. The history of usage shares its readings."""
+"""The interval over which responses to visitors are aggregated. The usage history shares the same counter reads."""
 LASTING_S = 28.0
-"""How long probes must fail."""
+"""How long probes must fail before the failure counts as persistent."""
 RECHECK_S = 4.0
-"""How often a route is probed from its first failure until that is lasting."""
+"""Probe interval from a route's first failure until the failure counts as persistent."""
 SLOW_S = 5.0
 _BUCKETS = 3
 _BAD_SHARE, _GOOD_SHARE = 0.2, 0.1
 _FEWEST_ERRORS = 8
-"""In all buckets together: a crawler that finds a broken link on a quiet site wakes nobody."""
+"""Minimum errors across all buckets, so that a crawler that hits a broken link on a quiet site raises no alert."""
 _FEWEST_SUSPECT_ERRORS = 3
 _NOT_IMPLEMENTED = 501
-"""Says that the app works, and has no GET."""
+"""This status means that the app is working but does not implement GET."""
 
 
 class Probe(Struct, frozen=True):
-    """The result of a request of the node itself. `status` is 0 if none came in time. Times are by trio's clock."""
+    """The result of one of the node's own health probes. `status` is 0 on timeout. Times use trio's clock."""
 
     status: int
     began_s: float
@@ -43,7 +44,7 @@ class Probe(Struct, frozen=True):
 
 
 class Verdict(Struct, frozen=True):
-    """What is wrong with a route. The fields are those of a `Trouble`."""
+    """A diagnosed failure of a route. The fields have the same meaning as in `Trouble`."""
 
     reason: str
     is_slow: bool = False
@@ -51,22 +52,23 @@ class Verdict(Struct, frozen=True):
 
 
 class RouteWatch:
-    """The recent responses of one route on one node.
+    """Tracks the health of one route on one node from its recent responses.
 
     Attributes:
-        has_worked: whether a response was ever good.
-        verdict: None while all is well. A lasting one keeps its words until it ends, since each change is a log entry.
+        has_worked: whether the route has ever responded successfully.
+        verdict: the current failure, or None if healthy. A persistent verdict keeps its wording until it ends, because
+            each change costs a Raft log entry.
     """
 
     def __init__(self, *, has_worked: bool = False, verdict: Verdict | None = None) -> None:
-        """Begin with what an earlier daemon has reported, which the next probe confirms or ends."""
+        """Start from the state that an earlier daemon reported. The next probe confirms or clears it."""
         self.has_worked = has_worked
         self.verdict = verdict
         self._of_probes = verdict
         self._of_visitors: Verdict | None = None
         self._failing_since_s: float | None = None
         self._buckets: deque[tuple[int, int]] = deque(maxlen=_BUCKETS)
-        """The numbers of responses and of errors."""
+        """The response count and error count of each recent bucket."""
         self._open = 0, 0
 
     def reset(self) -> None:
@@ -86,7 +88,7 @@ class RouteWatch:
         self._conclude()
 
     def note_visitors(self, responses: int, errors: int, *, ends_bucket: bool) -> None:
-        """Add the responses since the last call, of which `errors` had a status 5xx."""
+        """Record the responses to visitors since the last call, of which `errors` had a 5xx status."""
         if not (responses or self._of_visitors or self._open[0] or self._buckets):
             return
         self.has_worked |= errors < _GOOD_SHARE * responses

@@ -1,4 +1,4 @@
-"""Waits until the proxies of all nodes have applied the cluster's state. A reload takes a moment."""
+"""Waits until the proxies on all nodes have applied the current cluster state, including any reload."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from runtime.peers.nodes import NOTHING, Nodes, Service
 log = structlog.get_logger()
 
 SYNC_PROXY = Service("proxy.sync", NOTHING, bool)
-"""Waits briefly until the node's proxy follows the caller's state, and returns whether it does."""
+"""Peer service that waits briefly for a node's proxy to apply the caller's state, and returns whether it did."""
 
 
 async def sync_proxies(nodes: Nodes, state: State) -> None:
-    """Return when each proxy is up to date, or has had its time. One faulty proxy must not block the caller."""
+    """Wait until each node's proxy is up to date or has timed out. A faulty proxy never blocks the caller."""
 
     async def sync(node_id: str) -> None:
         try:
             if not await nodes.call(node_id, SYNC_PROXY, None):
                 log.warning("proxy_lags", node=node_id)
         except GatewayError as error:
-            # It may be off, or of an earlier version.
+            # The node may be down, or may run an older version.
             log.info("proxy_state_unknown", node=node_id, reason=str(error))
 
     async with trio.open_nursery() as nursery:

@@ -1,6 +1,6 @@
-"""Asks single workers of HAProxy about their connections. A worker that has just ended has none.
+"""Queries individual HAProxy workers about their connections. A worker that has just exited reports none.
 
-All functions raise ProxyError. Source: management manual of HAProxy 2.6, §9.1 and §9.3.
+All functions raise ProxyError if HAProxy does not respond. Source: management manual of HAProxy 2.6, §9.1 and §9.3.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from runtime.proxy.durable import name_target
 from runtime.proxy.haproxy import Haproxy
 
 _SERVERS = 4
-"""The type of object in `show stat`."""
+"""The `show stat` object type that selects servers."""
 _IN_USE = re.compile(r"^[^#,\n]+,([^,\n]+),[0-9]*,[0-9]*,([1-9][0-9]*),", re.MULTILINE)
 """The first columns of `show stat`, which all versions keep: pxname, svname, qcur, qmax and scur."""
 _TUNNELS = re.compile(r" key=(\S+) .* conn_cur=([0-9]+)")
@@ -34,22 +34,22 @@ async def count_streams(haproxy: Haproxy, worker: int) -> Counter[str]:
 
 
 async def count_requests(haproxy: Haproxy, worker: int) -> Counter[str]:
-    """Return the number of open requests without WebSockets, by replica. Replicas without any are left out."""
+    """Return the number of open requests, excluding WebSockets, by replica. Replicas with none are omitted."""
     streams = await count_streams(haproxy, worker)
     if not streams:
         return streams
-    # In this order, a WebSocket that closes in between hides no request.
+    # Read tunnels after streams, so that a WebSocket that closes in between cannot hide a request.
     answer = await haproxy.ask(f"@!{worker} show table {TUNNELS}")
     return streams - Counter({replica: int(count) for replica, count in _TUNNELS.findall(answer)})
 
 
 async def list_streams(haproxy: Haproxy, worker: int) -> dict[str, str]:
-    """Return the target of each open request and WebSocket, by its id for `shutdown session`."""
+    """Return the route target of each open request and WebSocket, keyed by its ID for `shutdown session`."""
     answer = await haproxy.ask(f"@!{worker} show sess")
     return await trio.to_thread.run_sync(lambda: {key: name_target(name) for key, name in _STREAM.findall(answer)})
 
 
 async def read_guards(haproxy: Haproxy, worker: int, folder: Path) -> frozenset[str]:
-    """Return `Config.guards` of the configuration that the worker has loaded."""
+    """Return the access rules (`Config.guards`) of the configuration that the worker has loaded."""
     answer = await haproxy.ask(f"@!{worker} show acl {folder}/{GUARDS}")
     return frozenset(await trio.to_thread.run_sync(_PATTERN.findall, answer))

@@ -1,18 +1,18 @@
-"""The cluster's own image registry: each image is on two nodes, and every node serves all of them on loopback.
+"""The cluster's built-in image registry. Each image is stored on two nodes; every node serves all on loopback.
 
 blobs         stores blobs by digest on this node's disk
-digests       pure: the digests of blobs, and their errors
-manifests     pure: which blobs an image consists of
-paths         pure: repository paths for the names of images
-content       the blobs and images of the whole cluster: reads them from their nodes, and stores them on two
+digests       pure: blob digests and blob errors
+manifests     pure: parses manifests to find an image's blobs
+paths         pure: maps image names to repository paths
+content       cluster-wide storage: reads blobs and images from their nodes, and stores new ones on two nodes
 holders       pure: finds the nodes that have a blob
-reading       a blob from this node's disk or from other nodes
-incoming      receives a blob from an engine, while a second node writes it, too
-server        answers the `content` of other nodes
-distribution  the HTTP routes of a registry, for engines that push and pull
-messages      their requests and responses, independent of the server that carries them
-http          a small HTTP server for them; `chunked_body`, pure: decodes large bodies in place
-door          listens on loopback, for this node's engine and for users
-source        where this node's engine pulls an image of the cluster
-upkeep        replaces lost copies and removes what nothing uses; `collection`, pure: decides that
+reading       reads a blob from this node's disk or from other nodes
+incoming      receives a blob from a container engine while streaming it to a second node
+server        serves the blob requests of other nodes
+distribution  the OCI distribution API, for engines that push and pull
+messages      request and response types for that API, independent of the HTTP server
+http          a small HTTP server for that API; `chunked_body`, pure: decodes large bodies in place
+door          the loopback listener, for this node's engine and for users
+source        tells this node's engine where to pull a cluster image from
+upkeep        re-replicates images and collects garbage; `collection`, pure: plans that work
 """

@@ -1,7 +1,9 @@
-"""Blobs on this node's disk, by digest. All methods but `Upload.discard` block, so they run in threads.
+"""Stores the registry's blobs on this node's disk, by digest.
 
-A blob is written to a temporary file, which gets its final name when its digest is right and its data is on the disk.
-So a file with a final name is always complete.
+A blob is written to a temporary file, which is renamed only after its digest is verified and its data is synced. A file
+with its final name is therefore always complete.
+
+All methods except `Upload.discard` block, so run them in threads.
 """
 
 from __future__ import annotations
@@ -23,20 +25,21 @@ from runtime.registry.digests import DIGEST, BlobError, WrongDigest, digest_of
 from runtime.registry.messages import Bytes
 
 SPARED_S = 24 * 3600.0
-"""Unneeded blobs and unfinished uploads stay for this time: the image that they are for may be on its way, over a slow
-link."""
+"""Grace period before unreferenced blobs and unfinished uploads are deleted. Their image may still be uploading over a
+slow link.
+"""
 _LOOK_AT_DISK_BYTES = 16 << 20
 _FLUSH_BYTES = 8 << 20
 
 
 class DiskTooFull(BlobError):
-    """Less of the disk would stay free than `images.min_free`."""
+    """Storing the blob would leave less free disk space than the setting `images.min_free` requires."""
 
 
 class Blobs:
-    """The blobs in `folder`.
+    """The blob store in `folder`.
 
-    `min_free`: returns the share of the disk that must stay free.
+    `min_free` returns the fraction of the disk that must stay free.
     """
 
     def __init__(self, folder: Path, min_free: Callable[[], float]) -> None:
@@ -45,20 +48,20 @@ class Blobs:
         self._min_free = min_free
 
     def path(self, digest: str) -> Path:
-        """Raises BlobError for anything but a digest, which could name another file."""
+        """Return the blob's file path. Raises BlobError if `digest` is malformed, since it could name another file."""
         if not DIGEST.fullmatch(digest):
             raise BlobError(f"expected a digest such as sha256:…, got {digest[:80]!r}")
         return self._folder / digest.removeprefix("sha256:")
 
     def size(self, digest: str) -> int | None:
-        """None if the blob is not here."""
+        """Return the blob's size in bytes, or None if it is not stored on this node."""
         try:
             return self.path(digest).stat().st_size
         except FileNotFoundError:
             return None
 
     def keep(self, digest: str) -> int | None:
-        """As `size`; the blob also counts as new, because an image that needs it is on its way."""
+        """Return the blob's size as `size` does, and restart its grace period because an incoming image needs it."""
         try:
             clock.touch(self.path(digest))
         except FileNotFoundError:
@@ -66,11 +69,11 @@ class Blobs:
         return self.size(digest)
 
     def read(self, digest: str) -> bytes:
-        """A whole blob, which should be a small one. Raises FileNotFoundError."""
+        """Read a whole blob into memory. Intended for small blobs. Raises FileNotFoundError."""
         return self.path(digest).read_bytes()
 
     def begin(self) -> Upload:
-        """Begin to write a blob. Raises DiskTooFull, OSError."""
+        """Start a blob upload. Raises DiskTooFull or OSError."""
         self.require_room(0)
         self._uploads.mkdir(mode=0o700, exist_ok=True)
         return Upload(self, self._uploads / secrets.token_hex(16))
@@ -84,7 +87,7 @@ class Blobs:
         return digest
 
     def require_room(self, size_bytes: int) -> None:
-        """Raises DiskTooFull if too little of the disk would stay free beside `size_bytes` more."""
+        """Raise DiskTooFull if storing `size_bytes` more would leave too little free disk space."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         disk, share = measure(self._folder), self._min_free()
         if disk.free - size_bytes < share * disk.total:
@@ -93,30 +96,30 @@ class Blobs:
             )
 
     def all(self) -> Iterator[tuple[str, float]]:
-        """The digests of all blobs, and when each was stored or last kept, in Unix seconds."""
+        """Yield each blob's digest and the Unix time at which it was stored or last refreshed by `keep`."""
         for path, status in read_entries(list_folder(self._folder), Path.stat):
             yield f"sha256:{path.name}", status.st_mtime
 
     def remove(self, digests: Collection[str]) -> None:
-        """Remove blobs. Those that are being read stay readable until then."""
+        """Delete blobs. Readers that already have a blob open can finish reading it."""
         for digest in digests:
             self.path(digest).unlink(missing_ok=True)
 
     def remove_uploads(self, before_s: float) -> None:
-        """Remove what was left of uploads that were last written before that time."""
+        """Delete abandoned uploads that were last written before `before_s`."""
         for path, status in read_entries(list_folder(self._uploads), Path.stat):
             if status.st_mtime < before_s:
                 path.unlink(missing_ok=True)
 
     def adopt(self, path: Path, digest: str) -> None:
-        """Give a complete file its final name."""
+        """Move a completely written file into the store under `digest`."""
         clock.touch(path)
         path.replace(self.path(digest))
         sync_directory(self._folder)
 
 
 class Upload:
-    """A blob that is being written. `commit` or `discard` ends it."""
+    """A blob upload in progress. Finish it with `commit` or `discard`."""
 
     def __init__(self, blobs: Blobs, path: Path) -> None:
         self._blobs = blobs
@@ -142,14 +145,17 @@ class Upload:
         self._hash.update(data)
         self.size += len(data)
         if self.size - self._flushed_to >= _FLUSH_BYTES:
-            # The kernel begins to write what is dirty, and `commit` has little left to wait for.
+            # Make the kernel start writing dirty pages now, so that `commit` has little left to wait for.
             os.posix_fadvise(
                 self._file.fileno(), self._flushed_to, self.size - self._flushed_to, os.POSIX_FADV_DONTNEED
             )
             self._flushed_to = self.size
 
     def commit(self, digest: str) -> None:
-        """Returns when the blob is stored durably. Raises WrongDigest, OSError; the upload is discarded then."""
+        """Verify the digest and store the blob durably.
+
+        Raises WrongDigest or OSError, in which case the upload is discarded.
+        """
         try:
             found = f"sha256:{self._hash.hexdigest()}"
             if found != digest:
@@ -161,11 +167,11 @@ class Upload:
             self._remove()
 
     def reader(self) -> BinaryIO:
-        """What was written so far, without a commit."""
+        """Open the data written so far for reading, without committing it."""
         return self._path.open("rb")
 
     async def discard(self) -> None:
-        """Remove the unfinished file, also when cancelled. Does nothing after `commit`."""
+        """Delete the unfinished file, even if the task is cancelled. Does nothing after `commit`."""
         if not self._file.closed:
             with trio.CancelScope(shield=True):
                 # File systems take up to a second to free a large file.

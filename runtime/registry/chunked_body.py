@@ -1,6 +1,6 @@
-"""A chunked body that is received and decoded in one buffer, which is used again for each piece.
+"""Receives and decodes a chunked HTTP body in a single reusable buffer.
 
-A new buffer for each piece, or one more copy, would cost as much CPU as to hash the data.
+Allocating a new buffer for each block of data, or making one more copy, would cost as much CPU as hashing the data.
 """
 
 from __future__ import annotations
@@ -13,29 +13,30 @@ _LINE_END = 2
 
 
 class ChunkedBuffer:
-    """Decodes the chunked transfer coding (RFC 9112, 7.1) in place. Pure.
+    """Decodes HTTP chunked transfer coding (RFC 9112, 7.1) in place. Does no I/O.
 
-    Received data goes into `room`, and `add` then decodes it. The decoded data is at the buffer's start, followed by
-    what cannot be decoded yet.
+    Receive data into `room`, and then call `add` to decode it. The buffer holds the decoded data first, followed by
+    input that cannot be decoded yet.
 
     Args:
-        piece_bytes: the length of a piece.
-        read_bytes: how much there is room for beside a piece.
+        piece_bytes: the size of the decoded blocks that `take` returns.
+        read_bytes: additional buffer space for incoming data.
     """
 
     def __init__(self, piece_bytes: int, read_bytes: int) -> None:
         self._piece_bytes = piece_bytes
-        # The kernel gives memory only for the parts that data has reached: clients without a login may send nothing.
+        # The kernel allocates only the pages that are written. This matters because unauthenticated clients may send
+        # nothing.
         self._data = mmap.mmap(-1, piece_bytes + read_bytes)
         self._view = memoryview(self._data)
         self._decoded = self._end = self._taken = 0
         self._left = 0
-        """How much of the current chunk is missing, with the line end after it."""
+        """Bytes still missing from the current HTTP chunk, including its trailing line break."""
         self.ended = False
 
     @property
     def room(self) -> memoryview:
-        """Where the next received data belongs. Ends the use of the last piece."""
+        """The free space to receive data into. Accessing it invalidates the block that `take` last returned."""
         if self._taken:
             rest = self._end - self._taken
             self._view[:rest] = self._view[self._taken : self._end]
@@ -44,11 +45,11 @@ class ChunkedBuffer:
 
     @property
     def rest(self) -> bytes:
-        """After the end: the last chunk, which is empty, and what came after it."""
+        """The terminating empty chunk and any data after it. Valid only once the body has ended."""
         return bytes(self._view[self._decoded : self._end])
 
     def add(self, count: int) -> None:
-        """Decode the `count` bytes that are now in `room`. Raises ChunkError."""
+        """Decode the `count` bytes that were just received into `room`. Raises ChunkError."""
         view, start, end = self._view, self._decoded, self._end + count
         while start < end and not self.ended:
             if self._left > _LINE_END:
@@ -75,8 +76,10 @@ class ChunkedBuffer:
         view[self._decoded : self._end] = view[start:end]
 
     def take(self) -> memoryview:
-        """The next piece; after the end, the rest of the body. Empty if no piece is complete. Valid until `room` is
-        used again."""
+        """Return the next full block of decoded data, or the remainder once the body has ended.
+
+        The result is empty if no block is complete. It is valid until `room` is accessed again.
+        """
         length = min(self._decoded - self._taken, self._piece_bytes)
         if length < self._piece_bytes and not self.ended:
             return self._view[:0]

@@ -1,4 +1,7 @@
-"""Which images need another copy, and which ones nothing uses any more. Pure."""
+"""Plans the registry's replication and garbage collection: which images to copy, and which to delete.
+
+A holder is a node that is recorded as storing an image. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +18,20 @@ from consensus.store.state import State
 
 COPIES = 2
 KEPT_S = 3600.0
-"""An unused image stays for this time after its name was given to another one: a deploy may just be about to use it."""
+"""How long an unused image is kept after its name moves to another image. A deploy may be about to use it."""
 UNTAGGED_S = 86400.0
-"""An image without a tag stays for this time: an index that refers to it may follow, when other machines have built the
-images for their architectures."""
+"""How long an untagged image is kept. An index that refers to it may follow, once other machines have built the images
+for their architectures.
+"""
 
 
 class Copy(Struct, frozen=True):
-    """An image that too few nodes have.
+    """An under-replicated image, with the nodes that could receive a copy.
 
     Attributes:
-        image: the row's id.
-        holders: the nodes that have it and will keep it.
-        targets: the nodes that may get it, the best ones first.
+        image: the ID of the image's row.
+        holders: the nodes that have the image and will keep it.
+        targets: the nodes that may receive it, best first.
     """
 
     image: str
@@ -38,7 +42,7 @@ class Copy(Struct, frozen=True):
 
 
 LOST_S = 30.0
-"""A lost node keeps its copies for this time, in which a virtual machine can reboot."""
+"""How long a lost node's copies still count. This is enough for a virtual machine to reboot."""
 
 
 def _nodes(state: State, *statuses: NodeStatus) -> list[str]:
@@ -46,7 +50,7 @@ def _nodes(state: State, *statuses: NodeStatus) -> list[str]:
 
 
 def in_order(nodes: Iterable[str], key: str) -> list[str]:
-    """`nodes` in an order that is the same everywhere, and different for each `key`, so that images spread."""
+    """Sort `nodes` by rendezvous hashing on `key`, so that all nodes agree and images spread evenly."""
     return sorted(nodes, key=lambda node_id: hashlib.sha256(f"{key} {node_id}".encode()).digest())
 
 
@@ -56,23 +60,23 @@ def is_ready(state: State, node_id: str) -> bool:
 
 
 def sources_for(state: State, node_id: str, digest: str, holders: Iterable[str]) -> list[str]:
-    """The nodes of which `node_id` gets a blob, those that are ready first.
+    """Return the nodes from which `node_id` should fetch a blob, ready nodes first.
 
-    The order differs by node and blob, so that many pulls at once use the links of all holders.
+    The order differs by node and blob, so that many simultaneous pulls use the links of all holders.
     """
     ordered = in_order(set(holders) - {node_id}, f"{node_id} {digest}")
     return sorted(ordered, key=lambda each: not is_ready(state, each))
 
 
 def repository_of(key: str) -> str:
-    """The part that all tags of an image share, of the key of a row."""
+    """Return an image row's key without its tag."""
     return key.rpartition(":")[0]
 
 
 def copies(state: State, node_id: str, now_s: float) -> Iterator[Copy]:
-    """The copies for `node_id` to make: of images on too few nodes, of which it is the first that has them.
+    """Yield the copies that `node_id` must make: under-replicated images whose first ready holder it is.
 
-    Nodes that restart keep their copies. Those of removed nodes are replaced at once.
+    Copies on restarting nodes still count. Copies on removed nodes are replaced immediately.
     """
     ready = _nodes(state, NodeStatus.READY)
     away = (state.nodes[each] for each in _nodes(state, NodeStatus.LOST))
@@ -89,7 +93,10 @@ def copies(state: State, node_id: str, now_s: float) -> Iterator[Copy]:
 
 
 def handed_over(state: State, node_id: str) -> Iterator[Copy]:
-    """The copies that replace those of `node_id`, which leaves the cluster. Other nodes that drain may leave, too."""
+    """Yield the copies needed before `node_id` leaves the cluster.
+
+    Other draining nodes do not count as holders or targets, since they may leave too.
+    """
     ready = [each for each in _nodes(state, NodeStatus.READY) if each != node_id and not state.nodes[each].draining]
     for row in state.cluster_images.values():
         for version in row.versions:
@@ -102,7 +109,7 @@ def handed_over(state: State, node_id: str) -> Iterator[Copy]:
 def sole_copies(
     state: State, node_id: str, leaving: Collection[str] = ()
 ) -> Iterator[tuple[ClusterImage, ImageVersion]]:
-    """The images that would be lost with the disk of `node_id`, which may have left the cluster already.
+    """Yield the images that would be lost with the disk of `node_id`, which may have left the cluster already.
 
     Copies count only on nodes that are ready, and that neither drain nor are in `leaving`.
     """
@@ -119,14 +126,17 @@ def sole_copies(
 
 
 def has_unused(state: State, now_s: float, steps: Steps = NO_STEPS) -> bool:
-    """Whether `unused` may find anything."""
+    """Return whether `unused` could find anything, as a cheap preliminary check."""
     return any(_is_old(version, now_s, steps) for row in state.cluster_images.values() for version in row.versions)
 
 
 def unused(
     images: Collection[ClusterImage], used: Collection[tuple[str, str]], now_s: float, steps: Steps = NO_STEPS
 ) -> dict[str, list[str]]:
-    """The digests to forget by row. `used`: the namespaces and digests that specs use."""
+    """Return the digests of the image versions to delete, by row ID.
+
+    `used` holds the (namespace, digest) pairs that specs refer to.
+    """
     used = {*used, *_without_index(images, now_s, steps)}
     found = {
         row.id: [
@@ -140,7 +150,7 @@ def unused(
 
 
 def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps) -> set[tuple[str, str]]:
-    """The namespaces and digests of images without a tag for which an index may still come."""
+    """Return the (namespace, digest) pairs of untagged images that an index may still refer to later."""
     untagged = [row for row in images if row.name.endswith(":")]
     waiting = {
         (row.namespace, version.digest)
@@ -161,18 +171,21 @@ def _is_old(version: ImageVersion, now_s: float, steps: Steps) -> bool:
 
 
 def is_first(state: State, node_id: str) -> bool:
-    """Whether this is the node that forgets images: the first that is ready."""
+    """Return whether `node_id` is the first ready node, which is responsible for deleting unused images."""
     return _nodes(state, NodeStatus.READY)[:1] == [node_id]
 
 
 def is_orphaned(state: State, version: ImageVersion) -> bool:
-    """Whether no node of the cluster counts as a holder, as after a recovery from a backup."""
+    """Return whether none of the image's holders is still in the cluster, as after recovery from a backup."""
     holders = (state.nodes.get(node_id) for node_id in version.holders)
     return all(node is None or node.status is NodeStatus.LEFT for node in holders)
 
 
 def found_again(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
-    """The images without a holder that `node_id` has completely, because it was one before. `stored`: its blobs."""
+    """Yield holder updates for orphaned images that `node_id` still stores completely.
+
+    `stored` holds the digests of the node's blobs.
+    """
     for row in state.cluster_images.values():
         for version in row.versions:
             if is_orphaned(state, version) and stored and set(version.blobs) <= set(stored):
@@ -180,9 +193,10 @@ def found_again(state: State, node_id: str, stored: Collection[str]) -> Iterator
 
 
 def without_holder(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
-    """The holders that remain of the images of which `node_id` counts as one, but has not even the manifest.
+    """Yield holder updates that remove `node_id` from images whose manifest it does not store.
 
-    That happens when a machine with an empty disk takes the name of a holder. `stored`: its blobs.
+    This happens when a machine with an empty disk takes over a holder's name. `stored` holds the digests of the node's
+    blobs.
     """
     for row in state.cluster_images.values():
         for version in row.versions:
@@ -191,12 +205,12 @@ def without_holder(state: State, node_id: str, stored: Collection[str]) -> Itera
 
 
 def held_blobs(state: State, node_id: str) -> frozenset[str]:
-    """The digests that `node_id` has as a holder of images."""
+    """Return the blob digests of all images that list `node_id` as a holder."""
     return _blobs(version for version in _versions(state) if node_id in version.holders)
 
 
 def blobs_to_keep(state: State, node_id: str) -> frozenset[str]:
-    """The digests that `node_id` must not delete."""
+    """Return the blob digests that `node_id` must not delete."""
     return _blobs(version for version in _versions(state) if node_id in version.holders or is_orphaned(state, version))
 
 

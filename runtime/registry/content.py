@@ -1,4 +1,4 @@
-"""The blobs and images of the whole cluster: reads them from the nodes that have them, and stores new ones on two."""
+"""Cluster-wide storage for the registry: reads blobs from any node, and stores new images on two nodes."""
 
 from __future__ import annotations
 
@@ -36,14 +36,15 @@ from runtime.registry.reading import READ_SMALL, SMALL_BYTES, BlobUnavailable, I
 HOLD_TIMEOUT_S = 3600.0
 PARALLEL_FETCHES = 3
 MOST_SIZES = 10_000
-"""How many sizes of blobs are remembered."""
+"""Maximum number of cached blob sizes."""
 ALLOWED_S = 86400.0
-"""How long a namespace may use a blob that it uploaded or asked for, until an image refers to it. A push over a slow
-link takes hours."""
+"""How long a namespace may use a blob that it uploaded or looked up, before an image refers to it. A push over a slow
+link can take hours.
+"""
 
 
 class HoldRequest(Struct, frozen=True):
-    """Store `digests`. The node `source` has those that no image refers to yet."""
+    """Asks a node to store `digests`. Blobs that no image refers to yet are fetched from the node `source`."""
 
     digests: list[str]
     source: str
@@ -53,22 +54,25 @@ HOLD = Service("registry.hold", HoldRequest, NOTHING, HOLD_TIMEOUT_S)
 
 
 class ImageRefused(Exception):
-    """The image cannot be stored; the text says why."""
+    """The image cannot be stored. The message gives the reason."""
 
 
 class NotStoredTwice(Exception):
-    """Too few nodes took the image; the text says why."""
+    """Too few nodes stored the image. The message gives the reason."""
 
 
 class _Allowed(Struct, frozen=True):
-    """A blob that a namespace may use without an image. `holders`: the nodes that had it at that time."""
+    """A namespace's temporary permission to use a blob that none of its images refers to.
+
+    `holders` are the nodes that had the blob when the permission was granted.
+    """
 
     since_s: float
     holders: frozenset[str]
 
 
 class _Contents(Struct, frozen=True):
-    """What an image consists of: the sizes of its blobs by digest, and what its configurations say."""
+    """An image's blob sizes by digest, and the architectures and build fingerprint from its configurations."""
 
     blobs: dict[str, int]
     architectures: set[str]
@@ -76,12 +80,12 @@ class _Contents(Struct, frozen=True):
 
 
 class Content:
-    """The images of the cluster, as this node sees them.
+    """Reads and stores the cluster's images on behalf of this node.
 
-    A namespace may read what its images refer to, and what it has lately uploaded here or found by `size`. A blob of
-    another namespace does not exist for it, even if this node has it.
+    A namespace may read the blobs that its images refer to, and blobs that it recently uploaded here or looked up with
+    `size`. Blobs of other namespaces are invisible to it, even if this node stores them.
 
-    The two locks keep a blob from being copied twice at once, to a backup repository or from it.
+    The two locks prevent a blob from being copied twice concurrently to or from a backup repository.
     """
 
     def __init__(
@@ -108,7 +112,7 @@ class Content:
     # -- reading
 
     def _held_by(self, namespace: str, digest: str) -> frozenset[str] | None:
-        """The nodes that have a blob; None if the namespace may not read it."""
+        """Return the nodes that have a blob, or None if the namespace may not read it."""
         holders = self._holders.of(digest, namespace)
         if holders is not None:
             return holders
@@ -116,10 +120,10 @@ class Content:
         return None if allowed is None or self._is_over(allowed) else allowed.holders
 
     def _allow(self, namespace: str, digest: str, holders: frozenset[str]) -> None:
-        """From now on, let the namespace use the blob for `ALLOWED_S`."""
+        """Allow the namespace to use the blob for the next `ALLOWED_S` seconds."""
         self._allowed.pop((namespace, digest), None)
         self._allowed[namespace, digest] = _Allowed(self._now_s(), holders)
-        # The oldest are the first.
+        # Entries are ordered oldest first.
         while self._is_over(self._allowed[first := next(iter(self._allowed))]):
             del self._allowed[first]
 
@@ -127,11 +131,11 @@ class Content:
         return allowed.since_s + ALLOWED_S <= self._now_s()
 
     async def size(self, namespace: str, digest: str, *, from_manifest: bool = False) -> int | None:
-        """The size of a blob; None if the namespace has none of this digest, or no node that has it answers.
+        """Return a blob's size, or None if the namespace has no such blob or no node that has it responds.
 
-        The namespace may then use the blob for a while, whatever happens to its image: an engine that pushes does not
-        upload what it finds. With `from_manifest`, no other node is asked for a part of an image whose manifest was
-        read here.
+        On success, the namespace may use the blob for a while even if its image is deleted, because a pushing engine
+        does not upload blobs that already exist. If `from_manifest` is true, a size from a manifest that this node has
+        read is used instead of asking another node.
         """
         holders = self._held_by(namespace, digest)
         if holders is None:
@@ -149,9 +153,9 @@ class Content:
 
     @asynccontextmanager
     async def open(self, namespace: str, digest: str, offset: int = 0) -> AsyncIterator[OpenBlob | None]:
-        """A blob; None if the namespace has none of this digest.
+        """Open a blob for reading. The context yields None if the namespace has no such blob.
 
-        Entering the context and the iterator raise BlobUnavailable.
+        Both entering the context and reading the data may raise BlobUnavailable.
         """
         holders = self._held_by(namespace, digest)
         if holders is None:
@@ -162,7 +166,7 @@ class Content:
 
     @asynccontextmanager
     async def open_from(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
-        """A blob on this node or on one of `holders`. Raises BlobUnavailable."""
+        """Open a blob from this node's disk, or else from one of `holders`. Raises BlobUnavailable."""
         try:
             file = await trio.to_thread.run_sync(self.blobs.path(digest).open, "rb")
         except FileNotFoundError:
@@ -183,31 +187,31 @@ class Content:
             yield OpenBlob(size, remote)
 
     async def _read_small(self, node_id: str, digest: str) -> bytes | None:
-        """Return a small blob of another node; None if it takes a stream to get it."""
+        """Fetch a small blob from another node in a single call. Return None if it must be streamed instead."""
         if self._sizes.get(digest, 0) > SMALL_BYTES:
             return None
         try:
             return (await self._nodes.call(node_id, READ_SMALL, digest)).data
         except GatewayError:
-            # Older nodes lack the service. The stream tries all holders, and names the problem of each.
+            # Older nodes lack this service. The streaming fallback tries all holders, and reports each one's error.
             return None
 
     def digest(self, namespace: str, image: str, reference: str) -> str | None:
-        """The digest of the image with the tag or digest `reference`; None if there is none."""
+        """Resolve `reference`, a tag or a digest, to an image digest. Return None if the tag does not exist."""
         if DIGEST.fullmatch(reference):
             return reference
         row = self._fsm.state.cluster_images.get(image_id(namespace, f"{image}:{reference}"))
         return None if row is None or not row.digest else row.digest
 
     def tags(self, namespace: str, image: str) -> list[str]:
-        """The tags of `image`, sorted."""
+        """Return the sorted tags of `image`."""
         repository = repository_of(image_id(namespace, image))
         rows = self._fsm.state.cluster_images.values()
         found = (row.id.rpartition(":") for row in rows if row.digest)
         return sorted(tag for path, _, tag in found if path == repository)
 
     async def manifest(self, namespace: str, digest: str) -> bytes | None:
-        """The manifest with this digest; None if there is none. Raises BlobUnavailable."""
+        """Return the manifest with this digest, or None if there is none. Raises BlobUnavailable."""
         data = await self._small(namespace, digest)
         if data is None:
             return None
@@ -231,7 +235,7 @@ class Content:
         return None if config is None else await self._small(namespace, config.digest)
 
     async def _small(self, namespace: str, digest: str) -> bytes | None:
-        """A blob that is not larger than a manifest may be; None if there is none. Raises BlobUnavailable."""
+        """Read a blob, or return None if it is missing or exceeds the manifest size limit. Raises BlobUnavailable."""
         async with self.open(namespace, digest) as blob:
             return None if blob is None or blob.size > MAX_BYTES else await _whole(blob)
 
@@ -251,10 +255,10 @@ class Content:
         self._allow(namespace, digest, frozenset({self._node_id}))
 
     def _candidates(self, namespace: str, image: str) -> list[str]:
-        """The ready nodes, the best ones to hold an image first.
+        """Return the ready nodes in order of preference for storing an image.
 
-        Those that hold an older version have most blobs already. Then comes this node, which has the new ones. All
-        others are in an order that is the same for all tags of the image.
+        Nodes that hold an older version come first, since they have most blobs already. This node comes next, since it
+        has the new blobs. The rest follow in an order that is the same for all tags of the image.
         """
         state, repository = self._fsm.state, repository_of(image_id(namespace, image))
         known = {
@@ -268,14 +272,14 @@ class Content:
         return sorted(ready, key=lambda node_id: (node_id not in known, node_id != self._node_id))
 
     async def publish(self, namespace: str, image: str, data: bytes, *, tag: str | None, origin: Origin | None) -> str:
-        """Store a manifest, and give its image the name `image`:`tag`. Returns the digest.
+        """Store a manifest, name its image `image`:`tag`, and return the digest.
 
-        Without a tag, the image has no name: an index may follow that refers to it. When this returns, all of the image
-        is on two nodes, or on one if no other is ready.
+        Without a tag, the image has no name: an index may follow that refers to it. On return, the whole image is on
+        two nodes, or on one if no other is ready.
 
         Raises:
             ImageRefused: the manifest is invalid, or a blob is missing.
-            NotStoredTwice: too few nodes took the image.
+            NotStoredTwice: too few nodes stored the image.
             BlobError, OSError: this node cannot store it.
         """
         try:
@@ -316,7 +320,7 @@ class Content:
             raise ImageRefused(outcome.message)
 
     async def _contents(self, namespace: str, manifest: Manifest) -> _Contents:
-        """All that belongs to an image. Raises ImageRefused if the namespace lacks a part, also one of a part."""
+        """Collect an image's blobs recursively. Raises ImageRefused if the namespace lacks any of them."""
         blobs, architectures, made_from = dict[str, int](), set[str](), ""
         read, waiting = set[str](), [manifest]
         while waiting:
@@ -336,7 +340,7 @@ class Content:
         return _Contents(blobs, architectures - {"", "unknown"}, made_from)
 
     async def _require(self, namespace: str, part: Descriptor) -> None:
-        """Raises ImageRefused if the namespace does not have the blob."""
+        """Raise ImageRefused unless the namespace has the blob, with the declared size."""
         size = await self.size(namespace, part.digest)
         if size is None:
             raise ImageRefused(f"blob {part.digest} was not uploaded")
@@ -344,7 +348,7 @@ class Content:
             raise ImageRefused(f"blob {part.digest} has {size} bytes, and the manifest says {part.size}")
 
     async def _inner(self, namespace: str, digest: str) -> Manifest:
-        """The manifest of a part. Raises ImageRefused."""
+        """Read and parse a manifest that an index refers to. Raises ImageRefused."""
         data = await self._small(namespace, digest)
         if data is None:
             raise ImageRefused(f"manifest {digest} has more than {MAX_BYTES} bytes")
@@ -354,7 +358,7 @@ class Content:
             raise ImageRefused(f"manifest {digest}: {error}") from None
 
     async def _store_twice(self, namespace: str, image: str, digests: Sequence[str]) -> list[str]:
-        """The nodes that have all of `digests` now. Raises NotStoredTwice."""
+        """Replicate `digests`, and return the nodes that now store all of them. Raises NotStoredTwice."""
         candidates = self._candidates(namespace, image)
         holders, problems = [], []
         for node_id in candidates:
@@ -373,11 +377,11 @@ class Content:
         return sorted(holders)
 
     async def hold_on(self, node_id: str, digests: Sequence[str]) -> None:
-        """Make a node store blobs that this node, or a holder of an image, has. Raises GatewayError."""
+        """Ask `node_id` to store blobs, fetching them from this node or an image's holders. Raises GatewayError."""
         await self._nodes.call(node_id, HOLD, HoldRequest(list(digests), self._node_id))
 
     async def hold(self, digests: Sequence[str], source: str) -> None:
-        """Store the blobs that are missing here, from `source` or from the holders of images. Raises GatewayError."""
+        """Fetch and store any missing blobs, from `source` or from the holders of images. Raises GatewayError."""
         limiter, failures = trio.CapacityLimiter(PARALLEL_FETCHES), list[Exception]()
 
         async def fetch(digest: str) -> None:
@@ -400,7 +404,7 @@ class Content:
             await self.receive(blob.pieces, digest)
 
     async def receive(self, pieces: AsyncIterator[bytes], digest: str) -> None:
-        """Store `pieces` as a blob. Raises BlobError, OSError, and the errors of `pieces`."""
+        """Store the chunks from `pieces` as a blob. Raises BlobError, OSError, or any error from the iterator."""
         upload = await trio.to_thread.run_sync(self.blobs.begin)
         try:
             await write_all(upload, pieces)

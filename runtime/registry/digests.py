@@ -1,4 +1,4 @@
-"""The digests that name blobs. Offline commands use them too, on any system."""
+"""Blob digests and blob errors for the image registry. Offline commands also use them, on any platform."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 
 
 class BlobError(Exception):
-    """The blob cannot be stored; the text says why."""
+    """The blob cannot be stored. The message gives the reason."""
 
 
 class WrongDigest(BlobError):
-    """The data does not have the digest that its sender says."""
+    """The data does not match the digest that its sender declared."""
 
 
 def digest_of(data: bytes) -> str:

@@ -1,7 +1,7 @@
-"""The routes of a registry, as engines use them to push and pull.
+"""The registry's HTTP API, which container engines use to push and pull images.
 
-Source: OCI distribution specification 1.1. Deleting over this API is not offered: names are removed with
-``hivemind image rm``, and blobs go when nothing uses them.
+Source: OCI distribution specification 1.1. This API does not support deletion: names are removed with ``hivemind image
+rm``, and unused blobs are garbage-collected.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ _PATH = re.compile(r"/v2/(?P<name>.+)/(?P<kind>manifests|blobs|blobs/uploads|tag
 _TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,127}")
 _RANGE = re.compile(r"bytes=(\d+)-(\d*)")
 UPLOAD_IDLE_S = 3600.0
-"""How long an upload may wait for its next request."""
+"""How long an upload may be idle between requests before it is discarded."""
 _LOOK_S = 60.0
 
 
 class RegistryError(Exception):
-    """An error of the specification, with its HTTP status and code."""
+    """An OCI distribution error, with its HTTP status and error code."""
 
     def __init__(self, status: int, code: str, message: str) -> None:
         super().__init__(message)
@@ -52,7 +52,7 @@ class RegistryError(Exception):
 
 
 class _Session:
-    """An upload that is under way."""
+    """A blob upload in progress."""
 
     def __init__(self, place: str, upload: IncomingBlob) -> None:
         self.place = place
@@ -62,7 +62,7 @@ class _Session:
 
     @asynccontextmanager
     async def in_use(self) -> AsyncIterator[None]:
-        """For one request at a time, which may take hours."""
+        """Lock the session for one request, which may take hours, and then reset its idle timer."""
         async with self.lock:
             try:
                 yield
@@ -71,10 +71,10 @@ class _Session:
 
 
 class Distribution:
-    """Answers the requests of engines from `content`.
+    """Serves OCI distribution requests from `content`.
 
     Attributes:
-        on_loopback: the value of `LOOPBACK_HEADER`; "" while nothing listens there.
+        on_loopback: the value of `LOOPBACK_HEADER`; "" while the registry is not listening on loopback.
     """
 
     def __init__(self, content: Content) -> None:
@@ -83,7 +83,7 @@ class Distribution:
         self._sessions: dict[str, _Session] = {}
 
     async def run(self) -> None:
-        """End idle uploads until cancelled."""
+        """Discard idle uploads periodically, until cancelled."""
         while True:
             await trio.sleep(_LOOK_S)
             idle_since_s = trio.current_time() - UPLOAD_IDLE_S
@@ -95,7 +95,7 @@ class Distribution:
                         log.warning("upload_not_discarded", reason=str(error))
 
     async def answer(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryAnswer:
-        """The answer to an authenticated request; errors are answers, too."""
+        """Handle an authenticated request. Errors are returned as error responses instead of being raised."""
         try:
             return await self._answer(request, caller)
         except RegistryError as error:
@@ -116,7 +116,8 @@ class Distribution:
             return replace(found, headers={**found.headers, LOOPBACK_HEADER: self.on_loopback})
         match = _PATH.fullmatch(request.path)
         if match is None:
-            # Not NAME_UNKNOWN: clients that ask for referrers would take it for a missing repository, and give up.
+            # Not NAME_UNKNOWN: clients that ask for referrers would conclude that the repository is missing, and give
+            # up.
             raise RegistryError(404, "UNSUPPORTED", "this registry has no such endpoint")
         place = image_at(match["name"])
         if place is None:
@@ -237,7 +238,7 @@ class Distribution:
                     return _under_way(202, path, session_id, session.upload.size)
                 await self._content.commit(namespace, session.upload, request.query.get("digest", ""))
             except BaseException:
-                # Also when the client has gone: the API cancels its request then.
+                # This also runs when the client disconnects, because the API then cancels the request.
                 await self._end(session_id)
                 raise
             await self._end(session_id)

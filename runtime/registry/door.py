@@ -1,6 +1,7 @@
-"""Serves the cluster's images on loopback, where engines need no certificate.
+"""Serves the cluster's image registry on loopback, where container engines need no TLS certificate.
 
-This daemon has a login for all images. Users have their own, with their rights.
+The daemon has its own credentials, which grant access to all images. Users log in with their own credentials and
+permissions.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ _USERNAME = "_node"
 
 
 class Door:
-    """A registry at `address`, for the engine of this machine.
+    """The registry's loopback listener, for this machine's container engine.
 
     Attributes:
-        address: host and port, as in the names of images.
-        problem: why it does not listen; "" while it does.
-        answer_user: set when the API is ready.
+        address: host and port, as used in image names.
+        problem: why the registry is not listening; "" while it is.
+        answer_user: the handler for requests with user credentials; set once the API is ready.
     """
 
     def __init__(self, distribution: Distribution, *, bind: str, port: int) -> None:
@@ -51,15 +52,15 @@ class Door:
 
     @property
     def login(self) -> RegistryLogin:
-        """The login of this run of the daemon."""
+        """The daemon's registry credentials. They change each time the daemon starts."""
         return RegistryLogin(
             place=self.address, username=_USERNAME, password=self._password, source="the cluster's registry"
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Listen until cancelled, and end idle uploads.
+        """Serve requests and discard idle uploads until cancelled.
 
-        While another program has the port, the daemon does without the registry on loopback.
+        While another program holds the port, the daemon runs without the loopback registry and keeps retrying.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._distribution.run)
@@ -84,8 +85,8 @@ class Door:
         given = request.headers.get("authorization", "").removeprefix("Basic ")
         if secrets.compare_digest(given.encode(), expected.encode()):
             return await self._distribution.answer(request, RegistryCaller(_anywhere, _anywhere))
-        # Engines first ask without a login how to log in, which must work as soon as they pull. One that still has the
-        # login of the daemon's last run is no user who guesses passwords.
+        # Engines first send a request without credentials to learn how to log in, which must work as soon as they pull.
+        # An engine with credentials from the daemon's previous run must not be treated as a user guessing passwords.
         if given and _user_in(given) != _USERNAME and self.answer_user is not None:
             return await self.answer_user(request, self._host)
         answer = refusal(401, "UNAUTHORIZED", "log in first")
@@ -94,7 +95,7 @@ class Door:
 
 
 def _user_in(credentials: str) -> str:
-    """The user name in the credentials of HTTP Basic; "" if they are something else."""
+    """Return the user name from HTTP Basic credentials, or "" if they are malformed."""
     try:
         return base64.b64decode(credentials).partition(b":")[0].decode()
     except ValueError:
@@ -106,6 +107,9 @@ def _anywhere(namespace: str) -> bool:
 
 
 def loopback_for(bind: str) -> str:
-    """The address for a daemon that listens on `bind`. Several daemons on one machine have several loopback ones."""
+    """Return the registry's loopback address for a daemon that listens on `bind`.
+
+    Several daemons on one machine use different loopback addresses.
+    """
     address = ipaddress.ip_address(bind)
     return bind if address.version == 4 and address.is_loopback else "127.0.0.1"

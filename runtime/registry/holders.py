@@ -1,4 +1,4 @@
-"""Finds the nodes that have a blob of the cluster's images. Pure."""
+"""Finds the nodes that store a given blob of the cluster's registry. Does no I/O."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from consensus.store.persistent_map import Map
 
 
 class _Known(Struct, frozen=True):
-    """The blobs of all versions in `row`."""
+    """The cached blob digests of all image versions in `row`."""
 
     row: ClusterImage
     blobs: frozenset[str]
 
 
 class BlobHolders:
-    """Follows `images`, the cluster's rows of images.
+    """Looks up the nodes that store a blob. `images` returns the cluster's current image rows.
 
-    It collects the blobs of a row again only when the row has changed: with thousands of images, collecting all after
-    each push would hold up the event loop.
+    Each row's blobs are cached until the row changes. With thousands of images, rebuilding everything after each push
+    would stall the event loop.
     """
 
     def __init__(self, images: Callable[[], Map[str, ClusterImage]]) -> None:
@@ -29,7 +29,10 @@ class BlobHolders:
         self._known: dict[str, _Known] = {}
 
     def of(self, digest: str, namespace: str | None = None) -> frozenset[str] | None:
-        """The nodes that hold an image with this blob, of `namespace` if that is given; None if there is no image."""
+        """Return the nodes that hold an image with this blob, or None if no image contains it.
+
+        If `namespace` is given, only its images are considered.
+        """
         images = self._images()
         if len(self._known) > len(images):
             self._known = {key: known for key, known in self._known.items() if key in images}

@@ -1,4 +1,7 @@
-"""A small HTTP/1.1 server for large bodies in both directions, on h11. It holds one piece of a body at a time."""
+"""A small h11-based HTTP/1.1 server for the image registry, built for large request and response bodies.
+
+It keeps only one chunk of a body in memory at a time.
+"""
 
 from __future__ import annotations
 
@@ -22,19 +25,20 @@ log = structlog.get_logger()
 
 _HEAD_END = b"\r\n\r\n"
 _NO_HTTP = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-"""The answer to what is not HTTP. Engines that store images in containerd try TLS first, and HTTP only after it."""
+"""The response to non-HTTP input. Engines that store images in containerd try TLS first, and then fall back to HTTP."""
 GATHER_BYTES, GATHER_S = 512 * 1024, 0.025
-"""How much data of a large body is read at once, and how long it is waited for. An engine sends 32 KiB at a time while
-it compresses a layer."""
+"""How much of a large body to accumulate per read, and how long to wait for it. An engine sends only 32 KiB at a time
+while it compresses a layer.
+"""
 IDLE_S = 300.0
-"""How long a client may send nothing, or take nothing."""
+"""Idle timeout for a client that sends or accepts no data."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, h11.ProtocolError, trio.TooSlowError)
 
 Handler = Callable[[RegistryRequest], Awaitable[RegistryAnswer]]
 
 
 class _Connection:
-    """One client's connection. h11 parses everything but chunked bodies, for which it takes a third of the time."""
+    """One client connection. h11 parses everything except chunked bodies, where it would use a third of the time."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
@@ -43,7 +47,7 @@ class _Connection:
         self.http = h11.Connection(h11.SERVER)
 
     async def receive(self) -> h11.Event | type[h11.PAUSED]:
-        """The next event of the client."""
+        """Return the next h11 event from the client."""
         while True:
             event = self.http.next_event()
             if event is not h11.NEED_DATA:
@@ -51,7 +55,7 @@ class _Connection:
             self._feed(await self.read())
 
     async def read(self) -> bytes:
-        """The next data that h11 has not seen; b"" at the end of the connection."""
+        """Return the next data that has not been passed to h11, or b"" at EOF."""
         if self._held:
             data, self._held = self._held, b""
             return data
@@ -60,7 +64,7 @@ class _Connection:
             return bytes(await self._stream.receive_some(GATHER_BYTES))
 
     def reading(self, room: memoryview, *, in_large_body: bool) -> Steps[int]:
-        """Put data that h11 has not seen into `room`. Returns its length; 0 at the end of the connection."""
+        """Read data that has not been passed to h11 into `room`. Return its length, or 0 at EOF."""
         while not self._held:
             yield Wait(
                 self._stream.socket,
@@ -79,12 +83,12 @@ class _Connection:
         return length
 
     async def invite_body(self) -> None:
-        """Ask for the body, if the client waits for that."""
+        """Send `100 Continue` if the client is waiting for it."""
         if self.http.they_are_waiting_for_100_continue and not self._held:
             await self.send(h11.InformationalResponse(status_code=100, headers=[]))
 
     def _feed(self, data: bytes) -> None:
-        """Give h11 the data, but nothing that follows the head or the end of a request."""
+        """Pass `data` to h11, holding back anything that follows the headers or the end of a request."""
         if data and (self.http.their_state is h11.IDLE or self._in_end):
             seen = self._last + data
             end = seen.find(_HEAD_END)
@@ -97,12 +101,12 @@ class _Connection:
         self.http.receive_data(data)
 
     def end_body(self, rest: bytes) -> None:
-        """Continue after a chunked body that h11 has not seen. `rest` begins with its last chunk."""
+        """Resume h11 parsing after a chunked body that bypassed it. `rest` starts with the terminating chunk."""
         self._in_end = True
         self._feed(rest)
 
     async def refuse(self) -> None:
-        """Answer what is not HTTP."""
+        """Respond with status 400 to input that is not HTTP."""
         await self._stream.send_all(_NO_HTTP)
 
     async def send(self, event: h11.Event) -> None:
@@ -112,7 +116,7 @@ class _Connection:
                 await self._stream.send_all(data)
 
     def sending(self, data: Bytes) -> Steps[None]:
-        """Send data of the body, in a thread."""
+        """Send body data. Runs in a worker thread."""
         for part in self.http.send_with_data_passthrough(h11.Data(data=data)) or ():  # type: ignore[arg-type]
             rest = memoryview(part)
             while rest:
@@ -124,7 +128,7 @@ class _Connection:
                     raise trio.BrokenResourceError(str(error)) from error
 
     async def send_file(self, file: BinaryIO) -> None:
-        """Send the rest of a file as data of the body. The kernel copies it."""
+        """Send the rest of a file as body data, using `sendfile`."""
         position, end = file.tell(), os.fstat(file.fileno()).st_size
         self.http.send_with_data_passthrough(h11.Data(data=range(position, end)))  # type: ignore[arg-type]
         await transfer(self._sending_file(file, position, end))
@@ -145,11 +149,10 @@ class _Connection:
 
 
 class _Incoming(BulkPieces[Bytes]):
-    """The body of a request. A piece is valid until the next one is asked for.
+    """Iterates over a request body in blocks. Each block is valid only until the next is requested.
 
-    Those of a chunked body have PIECE_BYTES, except for the last one.
-
-    Raises BodyBroken if it ends too early.
+    With chunked encoding, every block except the last has PIECE_BYTES bytes. Raises BodyBroken if the body ends
+    prematurely.
     """
 
     def __init__(self, connection: _Connection, *, chunked: bool) -> None:
@@ -175,7 +178,7 @@ class _Incoming(BulkPieces[Bytes]):
         raise StopAsyncIteration
 
     async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
-        """See `BulkPieces`."""
+        """Pass each remaining block to `take`; see `BulkPieces`."""
         try:
             if self._chunks is not None and not self._chunks.ended:
                 await self._connection.invite_body()
@@ -190,7 +193,7 @@ class _Incoming(BulkPieces[Bytes]):
             yield from take(piece)
 
     def _decoding(self, chunks: ChunkedBuffer) -> Steps[memoryview]:
-        """The next piece of a chunked body; empty at its end."""
+        """Return the next decoded block of a chunked body, or an empty block at its end."""
         while not (piece := chunks.take()) and not chunks.ended:
             count = yield from self._connection.reading(chunks.room, in_large_body=self._received >= PIECE_BYTES)
             if not count:
@@ -201,18 +204,18 @@ class _Incoming(BulkPieces[Bytes]):
 
 
 class BodyBroken(OSError):
-    """The client went away in the middle of a body."""
+    """The client disconnected in the middle of a request body."""
 
 
 async def serve_connection(stream: trio.SocketStream, handler: Handler) -> None:
-    """Answer the requests of a connection, one after the other, until it is closed."""
+    """Serve a connection's requests sequentially, until it is closed."""
     async with stream:
         try:
             await _serve(_Connection(stream), handler)
         except _BROKEN:
             return
         except Exception as error:
-            # The client notices by the length that the body is incomplete. Other connections continue.
+            # The client detects the incomplete body from its length. Other connections are unaffected.
             log.warning("registry_answer_broke_off", reason=str(error) or repr(error))
 
 

@@ -1,7 +1,7 @@
-"""A blob that an engine uploads. The second node that will hold it writes it at the same time.
+"""Receives a blob that an engine pushes to the registry, while streaming a copy to a second node.
 
-Copying it afterwards would take as long again: an engine compresses all layers of an image at once, so they also end at
-about the same time.
+Copying the blob afterwards would double the time: an engine compresses all layers of an image concurrently, so they all
+finish at about the same time.
 """
 
 from __future__ import annotations
@@ -29,17 +29,18 @@ log = structlog.get_logger()
 
 WRITE_SERVICE = "registry.write"
 DIGEST_BYTES = len("sha256:") + 64
-"""A blob that another node sends while it arrives ends with its digest, which is known only then."""
+"""Length of the digest that ends a streamed copy. It comes last because it is not known until the upload ends."""
 _STOP_TIMEOUT_S = 2.0
 
 Connect = Callable[[], AbstractAsyncContextManager[Any]]
-"""Opens a stream to `WRITE_SERVICE` of the second node."""
+"""A function that opens a stream to `WRITE_SERVICE` on the second node."""
 
 
 class IncomingBlob:
-    """An upload to this node and to a second one. `commit` or `discard` ends it.
+    """A blob upload that is written to this node and to a second node. Finish it with `commit` or `discard`.
 
-    Blobs under a mebibyte are written only here: it costs less to fetch all small ones of an image at its end.
+    Blobs under 1 MiB are written only locally, because it is cheaper to fetch all of an image's small blobs at the end
+    of the push.
 
     Args:
         second: connects to the second node; None if there is none.
@@ -56,7 +57,7 @@ class IncomingBlob:
         return self._upload.size
 
     async def write(self, pieces: AsyncIterator[Bytes]) -> None:
-        """Append `pieces`. Raises BlobError, OSError, and the errors of `pieces`."""
+        """Append the chunks from `pieces`. Raises BlobError, OSError, or any error from the iterator."""
         if not isinstance(pieces, BulkPieces):
             await write_each(self._append, pieces)
             return
@@ -87,9 +88,9 @@ class IncomingBlob:
         self._stream = None
 
     async def commit(self, digest: str) -> None:
-        """Returns when the blob is stored durably here, and on the second node if that did not fail.
+        """Store the blob durably on this node, and on the second node unless that copy fails.
 
-        The second node may take PEER_IDLE_S longer. Raises BlobError, OSError.
+        Waits up to PEER_IDLE_S longer for the second node. Raises BlobError or OSError.
         """
         waiting = trio.CancelScope()
         async with _beside(partial(self._commit_second, digest, waiting)):
@@ -97,7 +98,7 @@ class IncomingBlob:
             waiting.deadline = trio.current_time() + PEER_IDLE_S
 
     async def discard(self) -> None:
-        """Remove what was written, also when cancelled. Does nothing after `commit`."""
+        """Delete the partial upload, even if the task is cancelled. Does nothing after `commit`."""
         await self._upload.discard()
         await self._disconnect()
 
@@ -129,7 +130,7 @@ class IncomingBlob:
             if waiting.cancelled_caught:
                 log.info("blob_not_copied", digest=digest, reason="the node did not respond in time")
         except failures as error:
-            # The image is copied again when it is complete, or refused with the reason.
+            # Once the image is complete, the copy is retried, or the push is rejected with the reason.
             log.info("blob_not_copied", digest=digest, reason=str(error))
         finally:
             await self._disconnect()
@@ -144,7 +145,10 @@ class IncomingBlob:
 
 @asynccontextmanager
 async def _beside(task: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
-    """Run `task` at the same time as the block. An error of the block cancels it, and is raised as it is."""
+    """Run `task` concurrently with the block.
+
+    A BlobError or OSError in the block cancels the task, and is re-raised without an exception group.
+    """
     problem = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(task)
@@ -158,7 +162,7 @@ async def _beside(task: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
 
 
 async def write_each(write: Callable[[Bytes], Awaitable[None]], pieces: AsyncIterator[Bytes]) -> None:
-    """Pass `pieces` on, about a mebibyte at a time. Raises the errors of both."""
+    """Pass the data from `pieces` to `write` in blocks of about 1 MiB. Errors from either are propagated."""
     buffer = bytearray()
     async for piece in pieces:
         if not buffer and len(piece) >= PIECE_BYTES:
@@ -173,7 +177,7 @@ async def write_each(write: Callable[[Bytes], Awaitable[None]], pieces: AsyncIte
 
 
 async def write_all(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
-    """Append `pieces` to `upload`. Raises BlobError, OSError, and the errors of `pieces`."""
+    """Append the chunks from `pieces` to `upload`. Raises BlobError, OSError, or any error from the iterator."""
 
     def writing(data: Bytes) -> Steps[None]:
         yield from ()
@@ -186,7 +190,7 @@ async def write_all(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
 
 
 async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
-    """Store the blob that another node receives and sends on, and answer whether it is stored."""
+    """Store a blob that another node forwards during an upload, and respond with the result."""
     try:
         upload = await trio.to_thread.run_sync(blobs.begin)
         try:
@@ -197,7 +201,7 @@ async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
     except (BlobError, OSError) as error:
         answer = Response(error=GatewayError.code, message=str(error))
     except PeerError:
-        return  # The upload was given up.
+        return  # The upload was aborted.
     else:
         answer = Response()
     with suppress(PeerError):
@@ -205,7 +209,7 @@ async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
 
 
 def _writing_all_but_digest(upload: Upload, stream: PeerStream) -> Steps[str]:
-    """Write what arrives, and return the digest at its end."""
+    """Write the stream's data to `upload`, and return the trailing digest."""
     last = b""
     while piece := (yield from stream.receiving()):
         if len(piece) < DIGEST_BYTES:

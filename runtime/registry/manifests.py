@@ -1,4 +1,4 @@
-"""The manifests of images. Pure.
+"""Parses container image manifests. Does no I/O.
 
 Sources: OCI image specification, "Image Manifest" and "Image Index"; Docker's image manifest, version 2, schema 2.
 """
@@ -14,11 +14,11 @@ OCI_INDEX = "application/vnd.oci.image.index.v1+json"
 _DOCKER_INDEX = "application/vnd.docker.distribution.manifest.list.v2+json"
 _MANIFESTS = (DOCKER_MANIFEST, OCI_MANIFEST, OCI_INDEX, _DOCKER_INDEX, "")
 MAX_BYTES = 4 * 1024 * 1024
-"""The OCI distribution specification asks registries to take manifests of this size."""
+"""The OCI distribution specification asks registries to accept manifests of this size."""
 
 
 class ManifestInvalid(Exception):
-    """The text says what is wrong."""
+    """A manifest is malformed. The message gives the reason."""
 
 
 class Platform(Struct, frozen=True):
@@ -27,7 +27,10 @@ class Platform(Struct, frozen=True):
 
 
 class Descriptor(Struct, frozen=True):
-    """A part of an image. `urls`: where engines get a layer that no registry may pass on."""
+    """An OCI descriptor: a reference to a blob or manifest.
+
+    `urls` lists external download locations for a layer that registries may not redistribute.
+    """
 
     digest: str
     size: int
@@ -37,9 +40,9 @@ class Descriptor(Struct, frozen=True):
 
 
 class Manifest(Struct, frozen=True, rename="camel"):
-    """A manifest, with `config` and `layers`; or an index, whose `manifests` are those of several architectures.
+    """An image manifest (with `config` and `layers`), or an index of per-architecture `manifests`.
 
-    The `manifests` of a cache that BuildKit stores are blobs.
+    In a cache stored by BuildKit, the entries in `manifests` are blobs.
     """
 
     schema_version: int
@@ -50,24 +53,24 @@ class Manifest(Struct, frozen=True, rename="camel"):
 
     @property
     def blobs(self) -> list[Descriptor]:
-        """The blobs that a registry must have before the manifest, without inner manifests."""
+        """The blobs that must be uploaded before this manifest, excluding child manifests."""
         layers = [layer for layer in self.layers if not layer.urls]
         others = [part for part in self.manifests if part.media_type not in _MANIFESTS]
         return [*([] if self.config is None else [self.config]), *layers, *others]
 
     @property
     def inner(self) -> list[Descriptor]:
-        """The manifests that a registry must have before this one."""
+        """The child manifests that must be uploaded before this manifest."""
         return [part for part in self.manifests if part.media_type in _MANIFESTS]
 
     @property
     def type(self) -> str:
-        """The media type, which OCI's manifests need not contain."""
+        """The media type. It is inferred if missing, since the field is optional in OCI manifests."""
         return self.media_type or (OCI_INDEX if self.manifests else OCI_MANIFEST)
 
 
 def parsed(data: bytes) -> Manifest:
-    """Raises ManifestInvalid."""
+    """Parse a manifest or an index. Raises ManifestInvalid if it is malformed."""
     try:
         manifest = msgspec.json.decode(data, type=Manifest)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -84,7 +87,7 @@ class _Process(Struct, frozen=True):
 
 
 class ImageConfig(Struct, frozen=True):
-    """The configuration of an image. That of an artifact may have none of these fields."""
+    """An image's configuration. For an artifact that is not an image, all these fields may be absent."""
 
     architecture: str = ""
     config: _Process | None = None
@@ -95,7 +98,7 @@ class ImageConfig(Struct, frozen=True):
 
 
 def image_config(data: bytes) -> ImageConfig:
-    """An empty one if `data` is something else."""
+    """Parse an image configuration, returning an empty one if `data` is malformed."""
     try:
         return msgspec.json.decode(data, type=ImageConfig)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

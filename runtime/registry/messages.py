@@ -1,4 +1,4 @@
-"""The requests and answers of the cluster's image registry, independent of the server that carries them."""
+"""Request and response types for the cluster's image registry, independent of the HTTP server."""
 
 from __future__ import annotations
 
@@ -12,14 +12,17 @@ from msgspec import Struct, field
 from consensus.model.origin import Origin
 
 TOKEN_USER = "_token"
-"""The user name with which a token is sent as password, as Docker knows no other way. No user can have it."""
+"""The user name for sending a token as the password, since Docker supports no other way. No real user can have it."""
 
 Bytes = bytes | bytearray | memoryview
 
 
 class RegistryRequest(Struct, frozen=True, kw_only=True):
-    """`path` is decoded and begins with ``/v2/``. Names of `headers` are in lowercase. A piece of `body` is valid until
-    the next one is asked for."""
+    """An HTTP request to the registry.
+
+    `path` is URL-decoded and begins with ``/v2/``. The names in `headers` are lowercase. Each chunk of `body` is valid
+    only until the next is requested.
+    """
 
     method: str
     path: str
@@ -29,11 +32,11 @@ class RegistryRequest(Struct, frozen=True, kw_only=True):
 
 
 class RegistryCaller(Struct, frozen=True):
-    """Who sends a request.
+    """The authenticated sender of a registry request.
 
     Attributes:
-        may_pull, may_push: whether images of a namespace may be read and written.
-        origin: returns the origin of a command about an image, for the audit log; None for a node itself.
+        may_pull, may_push: return whether the caller may read or write the images of a namespace.
+        origin: returns the audit log origin for a command about an image; None if the caller is a node.
     """
 
     may_pull: Callable[[str], bool]
@@ -42,7 +45,7 @@ class RegistryCaller(Struct, frozen=True):
 
 
 class RegistryAnswer(Struct, frozen=True, kw_only=True):
-    """`headers` include Content-Length wherever there may be a body."""
+    """An HTTP response from the registry. `headers` must include Content-Length whenever a body is allowed."""
 
     status: int
     headers: dict[str, str] = field(default_factory=dict)
@@ -50,12 +53,13 @@ class RegistryAnswer(Struct, frozen=True, kw_only=True):
 
 
 AnswerRegistry = Callable[[RegistryRequest, RegistryCaller], Awaitable[RegistryAnswer]]
-"""Answers a request whose sender is known. Errors are answers, too."""
+"""Handler for an authenticated request. Errors are returned as responses."""
 AnswerUser = Callable[[RegistryRequest, str], Awaitable[RegistryAnswer]]
-"""Answers a request with the login of a user, from an IP address."""
+"""Handler for a request with user credentials. The second argument is the client's IP address."""
 LOOPBACK_HEADER = "Hivemind-Registry"
-"""In answers to ``/v2/``: host and port of the registry on the node's loopback, where users may push without TLS, and a
-random word. A client that gets the same word there is on the same machine."""
+"""Header in responses to ``/v2/``. It holds the host and port of the node's loopback registry, where users may push
+without TLS, and a random token. A client that gets the same token from that address is on the same machine.
+"""
 
 
 def json_answer(status: int, value: Any) -> RegistryAnswer:
@@ -65,5 +69,5 @@ def json_answer(status: int, value: Any) -> RegistryAnswer:
 
 
 def refusal(status: int, code: str, message: str) -> RegistryAnswer:
-    """An error in the form of the OCI distribution specification."""
+    """Return an error response in the format of the OCI distribution specification."""
     return json_answer(status, {"errors": [{"code": code, "message": message}]})

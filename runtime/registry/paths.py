@@ -1,7 +1,9 @@
-"""Repository paths for the names of images: ``shop/team/web`` for ``team/web`` in namespace `shop`. Pure.
+"""Maps image names to and from repository paths in the cluster's registry. Does no I/O.
 
-Source: the reference grammar of the distribution project. A component of a path has lowercase letters and digits, with
-``.``, ``_``, ``__`` or any number of dashes between them.
+For example, image ``team/web`` in namespace `shop` has the path ``shop/team/web``.
+
+Source: the reference grammar of the distribution project. A path component consists of lowercase letters and digits,
+separated by ``.``, ``_``, ``__`` or any number of dashes.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ _ENCODED = "x--"
 
 
 def path_of(namespace: str, image: str) -> str:
-    """The repository path, without a tag. It begins with the namespace."""
+    """Return an image's repository path, which begins with the namespace and has no tag."""
     first, slash, rest = tagged(image).rpartition(":")[0].partition("/")
     if not _COMPONENT.fullmatch(namespace) or namespace.startswith(_ENCODED):
         namespace = _ENCODED + namespace.encode().hex()
@@ -24,12 +26,12 @@ def path_of(namespace: str, image: str) -> str:
 
 
 def name_at(address: str, namespace: str, image: str) -> str:
-    """The name with a tag that an engine has for `image` from the registry at `address`."""
+    """Return the tagged name that an engine uses for `image` from the registry at `address`."""
     return f"{address}/{path_of(namespace, image)}:{tagged(image).rpartition(':')[2]}"
 
 
 def plain_name(address: str, name: str) -> str:
-    """The name, with its tag or digest, under which users know an image that an engine calls `name`."""
+    """Convert an engine's image `name` to the name that users know, keeping its tag or digest."""
     if not name.startswith(f"{address}/"):
         return name
     path = name.removeprefix(f"{address}/")
@@ -40,7 +42,7 @@ def plain_name(address: str, name: str) -> str:
 
 
 def image_at(path: str) -> tuple[str, str] | None:
-    """The namespace and the name, without a tag, of the repository `path`; None if it has no namespace."""
+    """Split a repository `path` into its namespace and untagged image name; None if it has no namespace."""
     namespace, _, name = path.partition("/")
     if not name:
         return None

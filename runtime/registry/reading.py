@@ -1,4 +1,4 @@
-"""Blobs as they are read: from this node's disk, or from the nodes that have them."""
+"""Readers for registry blobs, from this node's disk or from other nodes."""
 
 from __future__ import annotations
 
@@ -16,32 +16,32 @@ from runtime.peers.nodes import Service
 
 READ_SERVICE = "registry.read"
 SIZE_BYTES = 8
-"""A blob that another node sends begins with its size in this many bytes, big-endian."""
+"""Length of the big-endian size header that precedes a blob sent by another node."""
 PIECE_BYTES = 1 << 20
 PEER_IDLE_S = 30.0
-"""How long a node may pause in the middle of a blob. One that is frozen, or whose disk hangs, keeps its connections."""
+"""Idle timeout while a node sends a blob. A frozen node, or one whose disk hangs, keeps its connections open."""
 
 
 class ReadRequest(Struct, frozen=True):
-    """Send the blob `digest` from `offset` on."""
+    """Asks a node to send the blob `digest`, starting at `offset`."""
 
     digest: str
     offset: int = 0
 
 
 class SmallBlob(Struct, frozen=True):
-    """`data`: None if the node lacks the blob, or if it has more than SMALL_BYTES."""
+    """The response to `READ_SMALL`. `data` is None if the node lacks the blob or it exceeds SMALL_BYTES."""
 
     data: bytes | None
 
 
 SMALL_BYTES = 64 * 1024
 READ_SMALL = Service("registry.read_small", str, SmallBlob, timeout_s=2.0)
-"""Reads a blob such as a manifest by its digest, without the TLS handshake that each stream takes."""
+"""Peer service that reads a small blob, such as a manifest, without the TLS handshake that each stream needs."""
 
 
 class BlobUnavailable(Exception):
-    """No node that has the blob answers."""
+    """None of the nodes that have the blob responded."""
 
 
 class _Silent(Exception):
@@ -52,14 +52,14 @@ class _Silent(Exception):
 
 
 class OpenBlob(Struct, frozen=True):
-    """`size` is that of the whole blob, `pieces` begin at the wanted offset."""
+    """A blob opened for reading. `size` is the whole blob's size; `pieces` starts at the requested offset."""
 
     size: int
     pieces: AsyncIterator[bytes]
 
 
 class LocalFile(AsyncIterator[bytes]):
-    """The rest of an open file. Sockets may send `file` from its position on, without its pieces."""
+    """Iterates over an open file from `offset`. A server may instead send `file` directly from its position."""
 
     def __init__(self, file: BinaryIO, offset: int) -> None:
         file.seek(offset)
@@ -73,7 +73,7 @@ class LocalFile(AsyncIterator[bytes]):
 
 
 class InMemory(AsyncIterator[bytes]):
-    """`data` as one piece."""
+    """An async iterator that yields `data` as a single chunk."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -86,7 +86,7 @@ class InMemory(AsyncIterator[bytes]):
 
 
 class RemoteBlob(BulkPieces[bytes]):
-    """A blob from the first of `nodes` that sends it. When one fails, the next one continues."""
+    """Streams a blob from the first of `nodes` that has it. If a node fails, the next one resumes the transfer."""
 
     def __init__(self, digest: str, nodes: Sequence[str], peers: PeerStreams) -> None:
         self._digest = digest
@@ -106,7 +106,7 @@ class RemoteBlob(BulkPieces[bytes]):
         await self._close()
 
     async def begin(self, offset: int) -> int:
-        """Returns the size of the whole blob. Raises BlobUnavailable."""
+        """Start reading at `offset`, and return the whole blob's size. Raises BlobUnavailable."""
         self._offset = offset
         while self._nodes:
             node_id = self._nodes.pop(0)
@@ -146,7 +146,7 @@ class RemoteBlob(BulkPieces[bytes]):
         raise StopAsyncIteration
 
     async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
-        """See `BulkPieces`. Raises BlobUnavailable."""
+        """Pass each remaining chunk to `take`; see `BulkPieces`. Raises BlobUnavailable."""
         while self._offset < self._size:
             try:
                 await transfer(self._pouring(take))
@@ -175,7 +175,7 @@ class RemoteBlob(BulkPieces[bytes]):
         try:
             received: bytes = yield from limited(self._stream.receiving(), PEER_IDLE_S)
         except trio.TooSlowError:
-            # Not that of `take`, whose connection is another one.
+            # Distinguish this timeout from a timeout in `take`, which uses a different connection.
             raise _Silent from None
         return received
 

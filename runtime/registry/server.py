@@ -1,4 +1,4 @@
-"""Gives the blobs of this node to other nodes."""
+"""Peer services through which other nodes read and write this node's registry blobs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from runtime.registry.reading import (
 
 
 class ContentServer:
-    """Answers the `Content` of other nodes, which checks what a namespace may read."""
+    """Serves blob requests from other nodes. The requesting node's `Content` checks namespace permissions."""
 
     def __init__(self, content: Content) -> None:
         self._content = content
@@ -47,7 +47,7 @@ class ContentServer:
         return SmallBlob(data if len(data) <= SMALL_BYTES else None)
 
     async def _read(self, peer: str, body: Any, stream: PeerStream) -> None:
-        """Sends the size and the data of a blob, or nothing if it is not here."""
+        """Send a blob's size and data, or nothing if this node does not have it."""
         request = msgspec.convert(body, ReadRequest)
         try:
             file = await trio.to_thread.run_sync(self._content.blobs.path(request.digest).open, "rb")

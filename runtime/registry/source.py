@@ -1,4 +1,4 @@
-"""Where this node's engine pulls an image that the cluster holds."""
+"""Tells this node's container engine where to pull images that are stored in the cluster's registry."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from runtime.tasks.image_pulls import PullSource
 
 
 class ClusterSource:
-    """Implements `runtime.tasks.image_pulls.ImageSource`.
+    """Resolves cluster images to this node's loopback registry.
 
-    `obstacle`: why this node's engine cannot reach its registry; "" if it can.
+    Implements `runtime.tasks.image_pulls.ImageSource`. `obstacle` is the reason why this node's engine cannot reach the
+    registry, or "" if it can.
     """
 
     def __init__(self, state: Callable[[], State], door: Door, *, obstacle: str) -> None:
@@ -24,14 +25,14 @@ class ClusterSource:
         self._obstacle = obstacle
 
     def name(self, image: str, namespace: str) -> str | None:
-        """The name on this node's engine of an image that the cluster holds; None for any other image."""
+        """Return the engine's name for an image in the cluster's registry, or None for any other image."""
         version = self._state().find_held_image(image, namespace)
         return None if version is None else pinned(name_at(self._door.address, namespace, image), version.digest)
 
     def find(self, image: str, namespace: str) -> PullSource | None:
-        """Where to pull `image` for a container of `namespace`; None if the cluster does not hold it.
+        """Return where to pull `image` for a container in `namespace`, or None if it is not in the registry.
 
-        Raises ImagePullFailed if this node cannot get it.
+        Raises ImagePullFailed if this node cannot reach its registry.
         """
         name = self.name(image, namespace)
         if name is None:

@@ -1,4 +1,4 @@
-"""Keeps each image on two nodes, and removes what nothing uses."""
+"""Background maintenance of the image registry: keeps each image on two nodes, and collects garbage."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ INTERVAL_S = 10.0
 COLLECT_INTERVAL_S = 900.0
 RETRY_S = 1.0
 HAND_OVER_PATIENCE_S = 300.0
-"""How long a node that leaves offers images that no other node takes. Copies under way are finished."""
+"""How long a departing node keeps retrying images that no other node accepts. Copies in progress are completed."""
 RETRY_COPY_S = 300.0
-"""How long an image that no other node took is not offered to the same nodes again. There may be thousands of them."""
+"""Backoff before a rejected image is offered to the same nodes again. There may be thousands of such images."""
 
 
 class RegistryUpkeep:
@@ -60,8 +60,8 @@ class RegistryUpkeep:
             await trio.sleep(INTERVAL_S)
 
     async def look(self) -> None:
-        """Do what is due. A part that fails is logged, does not stop the others, and is tried again the next time."""
-        # What is removed first makes room for copies.
+        """Run each maintenance step. A failed step is logged and retried next time, without stopping the others."""
+        # Delete first, to free space for the copies.
         for part in (self._forget, self._collect_in_time, self._look_at_disk, self._replace_copies):
             try:
                 await part()
@@ -69,10 +69,10 @@ class RegistryUpkeep:
                 log.info("registry_upkeep_failed", part=part.__name__.strip("_"), reason=str(error))
 
     async def hand_over(self) -> None:
-        """Before this node leaves the cluster, give its copies of images to others.
+        """Copy this node's images to other nodes before it leaves the cluster.
 
-        Tries again until another node has each image that is complete here, for HAND_OVER_PATIENCE_S. Images that no
-        node took stay in this node's data-dir.
+        Retries for up to HAND_OVER_PATIENCE_S, until every image that is complete here is also on another node. Images
+        that no node accepted remain in this node's data directory.
         """
         end_s = trio.current_time() + HAND_OVER_PATIENCE_S
         while True:
@@ -87,14 +87,14 @@ class RegistryUpkeep:
             await trio.sleep(RETRY_S)
 
     async def _has_images_to_offer(self) -> bool:
-        """Whether only this node has an image, and there is a node that could still take it. Raises OSError."""
+        """Return whether an image exists only on this node while another node could accept it. Raises OSError."""
         stored, state = await self._stored(), self._fsm.state
         if all(node.draining for node in state.nodes.values() if node.id != self._node_id):
             return False
         return any(stored.issuperset(version.blobs) for _, version in collection.sole_copies(state, self._node_id))
 
     async def _forget(self) -> None:
-        """Forget the images that nothing uses, if this is the node that does it."""
+        """Delete unused images from the cluster state, if this node is responsible for that."""
         state, now_s, steps = self._fsm.state, clock.expiry_s(self._now_s()), clock.get_steps()
         if not (collection.is_first(state, self._node_id) and collection.has_unused(state, now_s, steps)):
             return
@@ -108,7 +108,7 @@ class RegistryUpkeep:
             await self._proposer.propose(ForgetImages(digests=unused))
 
     async def _replace_copies(self) -> None:
-        """Copy images that too few nodes have."""
+        """Copy under-replicated images to more nodes."""
         state, now_s = self._fsm.state, self._now_s()
         waiting = {key: at_s for key, at_s in self._refused_at_s.items() if now_s - at_s < RETRY_COPY_S}
         copies = await trio.to_thread.run_sync(lambda: list(collection.copies(state, self._node_id, now_s)))
@@ -116,9 +116,9 @@ class RegistryUpkeep:
         self._refused_at_s = {**waiting, **{_offer(copy): now_s for copy in refused}}
 
     async def _copy(self, copies: Iterable[Copy]) -> list[Copy]:
-        """Copy images to as many of their targets as they need. Returns those that too few took. Raises ConsensusError.
+        """Copy each image to as many targets as it needs, and return the images that remain under-replicated.
 
-        A node may have no room, and a blob may be lost: that concerns no other copy.
+        A full node or a lost blob does not affect the other copies. Raises ConsensusError.
         """
         refused, reasons = list[Copy](), dict[str, str]()
         for copy in copies:
@@ -148,12 +148,12 @@ class RegistryUpkeep:
         await self._proposer.propose(ReportImageHolders(holders=holders))
 
     async def _stored(self) -> set[str]:
-        """The digests of the blobs on this node."""
+        """Return the digests of the blobs on this node."""
         blobs = self._content.blobs
         return {digest for digest, _ in await trio.to_thread.run_sync(lambda: list(blobs.all()))}
 
     async def _look_at_disk(self) -> None:
-        """Get the blobs that this node should have and lost, and report which images are here after all, or not."""
+        """Re-fetch blobs that this node has lost, and correct the cluster's record of which images it holds."""
         if not self._fsm.state.cluster_images:
             return
         stored, state = await self._stored(), self._fsm.state
@@ -168,7 +168,7 @@ class RegistryUpkeep:
                 await self._content.hold(sorted(missing), self._node_id)
             except GatewayError:
                 stored, state = await self._stored(), self._fsm.state
-                # Images that were pushed since the first look may have arrived after this one.
+                # Images pushed since the first disk scan may have arrived after the second one.
                 gone = collection.without_holder(state, self._node_id, stored)
                 if corrected := [each for each in gone if each.digest in missing]:
                     await self._report(corrected)
@@ -186,14 +186,14 @@ class RegistryUpkeep:
         try:
             await trio.to_thread.run_sync(blobs.require_room, 0)
         except DiskTooFull:
-            # New images would be refused. Pushes that take longer are rare.
+            # The disk is too full for new images, so shorten the grace period. Pushes rarely take longer than this.
             before_s = now_s - min(SPARED_S, KEPT_S)
         old = [
             digest
             for digest, kept_at_s in await trio.to_thread.run_sync(lambda: list(blobs.all()))
             if kept_at_s + clock.get_steps().delay_s(kept_at_s) < before_s
         ]
-        # Only now, so that an image that came meanwhile counts.
+        # Read the state only now, so that images pushed in the meantime are included.
         needed = await trio.to_thread.run_sync(collection.blobs_to_keep, self._fsm.state, self._node_id)
         unneeded = set(old) - needed
         if unneeded:
@@ -203,5 +203,5 @@ class RegistryUpkeep:
 
 
 def _offer(copy: Copy) -> tuple[str, ...]:
-    """The same for the same image and nodes: a node that joins is asked at once."""
+    """Return the backoff key for a copy. It includes the targets, so a newly joined node is tried immediately."""
     return (copy.image, copy.digest, *copy.targets)

@@ -1,13 +1,13 @@
 """Scans images for vulnerabilities with Trivy, which the operator installs.
 
-trivy           runs the program, unprivileged and with limits
-confinement     drops its privileges and network access
-cache           the directory in which it finds the databases
-database        the databases of vulnerabilities and of Java archives on this node: their age and their updates
-packages        keeps the list of packages of each image, so that only the first scan reads the image
-report          pure: reads Trivy's reports; `log`: its log
-messages        the request for a scan, its report, and its errors
+trivy           runs Trivy, unprivileged and with resource limits
+confinement     drops Trivy's privileges and network access
+cache           builds the cache directory in which Trivy finds its databases
+database        keeps this node's vulnerability and Java databases up to date
+packages        caches each image's package list, so that only the first scan reads the image
+report          pure: parses Trivy's reports; `log`: parses its log
+messages        scan requests, reports and errors
 node            `NodeScans`: scans images on this node, and records the results in the cluster
-running         scans the images that run, again after each update of the database
-gateway         scans on any node that has Trivy
+running         scans the images of running containers, and rescans them after each database update
+gateway         sends a scan to any node that has Trivy
 """

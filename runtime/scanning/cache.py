@@ -1,4 +1,4 @@
-"""Makes the cache directory of one run of Trivy, in which it finds this node's databases."""
+"""Builds the temporary cache directory through which one run of Trivy finds this node's databases."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from msgspec import Struct
 
 
 class DatabaseKind(Struct, frozen=True):
-    """A database of Trivy. `name` is its folder, and a part of the flags that concern it."""
+    """One of Trivy's databases. `name` is its directory name, and also appears in its command-line flags."""
 
     name: str
     file: str
@@ -25,17 +25,19 @@ VULNERABILITIES = DatabaseKind("db", "trivy.db")
 JAVA = DatabaseKind("java-db", "trivy-java.db")
 METADATA = "metadata.json"
 HERE = "/proc/self/cwd"
-"""Trivy's working directory, which it reaches so although only root may enter the daemon's data-dir."""
+"""A path to Trivy's working directory that works even though only root may enter the daemon's data directory."""
 SPARED_BYTES = 2 * 1024**3
-"""Of the disk, which is left free when an image or the Java database is copied to it."""
+"""Disk space that must remain free when an image or the Java database is copied."""
 _ON_DISK = Path("/var/tmp")
-"""Unlike /tmp it is not in memory, and it mostly shares its file system with the data-dir."""
+"""Unlike /tmp, this is not in memory, and it is usually on the same file system as the data directory."""
 _EMPTY_JAVA_INDEX = """
 PRAGMA synchronous = OFF;
 CREATE TABLE artifacts(id INTEGER PRIMARY KEY, group_id TEXT, artifact_id TEXT);
 CREATE TABLE indices(artifact_id INTEGER, version TEXT, sha1 BLOB, archive_type TEXT);
 """
-"""Without an index, Trivy would refuse images with Java archives. Source: trivy-java-db, pkg/db/db.go."""
+"""Schema of an empty Java index. Without an index, Trivy would reject images that contain Java archives. Source:
+trivy-java-db, pkg/db/db.go.
+"""
 _JAVA_METADATA = (
     '{"Version": 1, "NextUpdate": "2100-01-01T00:00:00Z", "UpdatedAt": "2000-01-01T00:00:00Z",'
     ' "DownloadedAt": "2000-01-01T00:00:00Z"}'
@@ -44,9 +46,10 @@ _JAVA_METADATA = (
 
 @asynccontextmanager
 async def open_cache(folder: Path, *, with_java: bool) -> AsyncIterator[Path]:
-    """Yield a cache for a Trivy that works in a directory of `folder`. Raises OSError.
+    """Yield a temporary cache directory for a Trivy process whose working directory is inside `folder`.
 
-    It has the vulnerability database of `folder`, and its Java database or an empty one.
+    The cache has the vulnerability database from `folder`, and either its Java database (if `with_java`) or an empty
+    one. Raises OSError.
     """
     parent = _ON_DISK if with_java and os.access(_ON_DISK, os.W_OK) else None
     cache = Path(await trio.to_thread.run_sync(lambda: tempfile.mkdtemp(prefix=_make_prefix(folder), dir=parent)))
@@ -79,12 +82,16 @@ def remove_caches(folder: Path) -> None:
 
 
 def _make_prefix(folder: Path) -> str:
-    """Return the start of the names of this node's caches. A machine may have several nodes."""
+    """Return the name prefix of this node's caches. It is unique per node, since nodes may share a machine."""
     return f"hivemind-trivy-{hashlib.sha256(bytes(folder.absolute())).hexdigest()[:12]}-"
 
 
 def _share(source: Path, target: Path) -> None:
-    """Make `source` readable at `target`. SQLite resolves symbolic links, and `nobody` may not enter the data-dir."""
+    """Make `source` readable by Trivy at `target`.
+
+    When running as root, this uses a hard link or a copy: SQLite resolves symbolic links, and the user `nobody` cannot
+    enter the data directory.
+    """
     if os.geteuid() != 0:
         target.symlink_to(source.absolute())
         return

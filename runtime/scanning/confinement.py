@@ -1,4 +1,4 @@
-"""Takes rights away from Trivy: those of the daemon, and the network."""
+"""Sandboxes the Trivy scanner by dropping the daemon's privileges and removing network access."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ _PROBE_TIMEOUT_S = 10.0
 
 
 class Confinement(Struct, frozen=True):
-    """How to start a program.
+    """The settings for starting a sandboxed program.
 
     Attributes:
-        prefix: the command before that of the program.
-        options: arguments of `subprocess.Popen`.
-        problem: why the program has a network although it needs none; "" if it has none.
+        prefix: the wrapper command to put before the program's command.
+        options: keyword arguments for `subprocess.Popen`.
+        problem: why network isolation was requested but is unavailable; otherwise "".
     """
 
     prefix: tuple[str, ...] = ()
@@ -30,7 +30,7 @@ class Confinement(Struct, frozen=True):
 
 
 def nobody() -> tuple[int, int]:
-    """The ids of the user and the group without rights."""
+    """Return the UID and GID of the unprivileged user `nobody`."""
     try:
         user = pwd.getpwnam("nobody")
     except KeyError:
@@ -39,7 +39,7 @@ def nobody() -> tuple[int, int]:
 
 
 def unprivileged() -> Confinement:
-    """Without the rights of root, but with the network."""
+    """Return a sandbox that drops root privileges but keeps network access."""
     if os.geteuid() != 0:
         return Confinement()
     user, group = nobody()
@@ -47,7 +47,10 @@ def unprivileged() -> Confinement:
 
 
 async def offline() -> Confinement:
-    """Also without a network, as far as this machine allows that: in some containers, no namespaces can be made."""
+    """Return a sandbox that drops root privileges and, if possible, network access.
+
+    Network isolation is unavailable in some containers, where namespaces cannot be created.
+    """
     program = shutil.which("unshare")
     if program is None:
         return _with_network("the program unshare of util-linux is missing")

@@ -22,9 +22,11 @@ log = structlog.get_logger()
 
 OFF = "off"
 RETRY_S = 3600.0
-"""Between two downloads while the old database serves. A mirror that lags has one that is due on arrival."""
+"""Minimum interval between downloads while an old database is still usable. A lagging mirror serves a database that is
+already due for an update.
+"""
 OLD_DAYS = 3
-"""Publishers make a new vulnerability database several times a day."""
+"""Age at which the vulnerability database triggers a warning. New versions are published several times a day."""
 
 
 class _Metadata(Struct, frozen=True, rename="pascal"):
@@ -33,11 +35,11 @@ class _Metadata(Struct, frozen=True, rename="pascal"):
 
 
 class _Database:
-    """Keeps a database of Trivy up to date.
+    """Keeps one of Trivy's databases up to date.
 
     Args:
-        repository: where Trivy downloads the database; None: where it does by default. OFF: the operator copies
-            its two files to `folder`.
+        repository: where Trivy downloads the database. None selects Trivy's default. OFF disables downloads, and the
+            operator copies the database's two files to `folder`.
     """
 
     _kind: DatabaseKind
@@ -58,7 +60,7 @@ class _Database:
 
     @property
     def updated_at_s(self) -> float | None:
-        """When the publisher made the database; None if there is none."""
+        """When the database was published, or None if it is missing."""
         metadata = self._metadata()
         return None if metadata is None else metadata.updated_at.timestamp()
 
@@ -123,7 +125,7 @@ class _Database:
 
 
 class VulnerabilityDatabase(_Database):
-    """The vulnerabilities of packages, without which nothing is scanned."""
+    """Trivy's database of package vulnerabilities. No scan can run without it."""
 
     _kind = VULNERABILITIES
     _title = "vulnerability database"
@@ -132,7 +134,7 @@ class VulnerabilityDatabase(_Database):
 
     @property
     def warning(self) -> str:
-        """Why the results may be incomplete; "" if the database is recent."""
+        """A warning that the database is outdated, so results may be incomplete; "" if it is recent."""
         updated_at_s = self.updated_at_s
         days = 0 if updated_at_s is None else int((self._now_s() - updated_at_s) // 86400)
         if days < OLD_DAYS:
@@ -141,7 +143,7 @@ class VulnerabilityDatabase(_Database):
         return f"the vulnerability database is {days} days old{reason}"
 
     async def ensure(self) -> float:
-        """Update the database if it is due, and return when it was made.
+        """Update the database if it is due, and return its publication time.
 
         Raises ScannerMissing if there is no database and none can be downloaded.
         """
@@ -152,14 +154,14 @@ class VulnerabilityDatabase(_Database):
 
     @property
     def obstacle(self) -> str:
-        """Why there is no database and will be none; "" if there is one, or if it can be downloaded."""
+        """Why the database is missing and cannot be downloaded; "" if it exists or downloads are enabled."""
         return self._missing if self._repository == OFF and self.updated_at_s is None else ""
 
 
 class JavaDatabase(_Database):
-    """The checksums of Maven Central, by which Trivy identifies archives such as Spring's and Tomcat's.
+    """The Maven Central checksums that Trivy uses to identify Java archives such as Spring's and Tomcat's.
 
-    The download had 650 MiB in 2024, and grows. So it is only made for images that need it.
+    The download was 650 MiB in 2024 and keeps growing, so it is fetched only for images that need it.
     """
 
     _kind = JAVA
@@ -171,16 +173,16 @@ class JavaDatabase(_Database):
 
     @property
     def warning(self) -> str:
-        """Why the database is missing or was not updated; "" if neither is so."""
+        """Why the database is missing or could not be updated; otherwise ""."""
         if self.updated_at_s is None:
             return self._missing
         return f"the Java database was not updated: {self._problem}" if self._problem else ""
 
 
 def derive_java_repository(repository: str | None) -> str | None:
-    """Return where the Java database is by default, if the vulnerability database is at `repository`.
+    """Return the default repository of the Java database, given the vulnerability database's `repository`.
 
-    Both have their publisher's names in most mirrors. A node with a mirror never asks the publisher.
+    Most mirrors keep the publisher's names for both. A node that uses a mirror never contacts the publisher.
     """
     if repository is None:
         return None

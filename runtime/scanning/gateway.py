@@ -1,4 +1,4 @@
-"""Scans images on any node that has Trivy: on this one if possible, else over the peer channel."""
+"""Sends a vulnerability scan to a node that has Trivy: this node if possible, otherwise a peer."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ARCHIVE_SERVICE = "scan.archive"
 
 
 class ScanGateway:
-    """Chooses the node of a scan, and serves the scans of this node. All methods raise GatewayErrors."""
+    """Selects the node for each scan, and serves other nodes' scan requests. All methods raise GatewayErrors."""
 
     def __init__(self, nodes: Nodes, local: NodeScans, fsm: StateMachine) -> None:
         self._nodes = nodes
@@ -44,7 +44,7 @@ class ScanGateway:
     async def scan(self, image: str, namespace: str, *, confirmed: bool = False) -> ScanReport:
         """Scan an image as `ScanRequest` describes, and record the result.
 
-        Raises ScannerMissing if no node can scan, and ImageNotScanned.
+        Raises ScannerMissing if no node can scan, or ImageNotScanned if this image cannot be scanned.
         """
         request = ScanRequest(image=image, namespace=namespace, confirmed=confirmed)
         offers = {self._node_id: await self._local.offer(request)}
@@ -74,7 +74,7 @@ class ScanGateway:
 
     @asynccontextmanager
     async def archive(self, node_id: str, request: ScanRequest) -> AsyncIterator[AsyncIterator[bytes]]:
-        """The archive of an image that another node has."""
+        """Stream an image's archive from another node."""
         with GATEWAY_ERRORS.translate(node_id, decodes=False):
             async with self._nodes.open_stream(node_id, ARCHIVE_SERVICE, request) as stream:
                 yield ReceivedPieces(node_id, FrameReader(stream), GATEWAY_ERRORS, EngineTrouble)
@@ -89,9 +89,9 @@ class ScanGateway:
 
 
 def _chosen(offers: dict[str, Offer], *, in_registry: bool) -> tuple[str, str]:
-    """The node that scans, and the one that gives it the image, or "". The first of `offers` is this node.
+    """Return the node that should scan, and the node that supplies the image ("" if none is needed).
 
-    Raises ScannerMissing.
+    The first entry of `offers` is this node. Raises ScannerMissing if no node can scan.
     """
     able = [node_id for node_id, offer in offers.items() if offer.able]
     if not able:

@@ -1,6 +1,6 @@
-"""Reads what Trivy writes to standard error. Pure.
+"""Parses the log that Trivy writes to standard error. Does no I/O.
 
-Only its debug log names the Java archives that it leaves out of a report.
+Only the debug log names the Java archives that Trivy omits from a report.
 
 Sources: Trivy's pkg/dependency/parser/java/jar/parse.go and pkg/parallel/walk.go.
 """
@@ -17,7 +17,7 @@ _ARCHIVE = re.compile(
 )
 _FATAL = "\tFATAL\tFatal error"
 _NOISE = re.compile(r"^(\S+\t(DEBUG|INFO)\t.*| {4}.*|  - )", re.MULTILINE)
-"""Lines of the log, and the stack frames and bullets of an error in debug mode."""
+"""Matches ordinary log lines, and the stack frames and bullets that errors have in debug mode."""
 _STEPS = re.compile(r"^([\w ]*(error|failed|analysis): )+")
 
 
@@ -26,11 +26,11 @@ def find_unidentified(lines: Iterable[str]) -> list[str]:
     open_cases = Counter[str]()
     for line in lines:
         if found := _ARCHIVE.match(line):
-            # An archive with an unknown checksum may then be found by its name.
+            # An archive with an unknown checksum may later be identified by its name.
             open_cases[found["path"].rpartition("/")[2]] += -1 if "determined" in found["event"] else 1
     return sorted(+open_cases)
 
 
 def find_reason(text: str) -> str:
-    """Return the message of Trivy's fatal error, without the first steps that led there."""
+    """Return the message of Trivy's fatal error, without the leading chain of wrapper errors."""
     return _STEPS.sub("", " ".join(_NOISE.sub("", text.rpartition(_FATAL)[2]).split()))[:500]

@@ -1,4 +1,4 @@
-"""The request for a scan, its report, and its errors."""
+"""The request, report and error types of image vulnerability scans."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from runtime.container_access import GatewayError
 
 
 class ScanReport(Struct, frozen=True, kw_only=True):
-    """A scan with all details, as the node that made it answers. `warnings`: what may make it incomplete."""
+    """The full result of a scan, as returned by the scanning node.
+
+    `warnings` lists reasons why the result may be incomplete.
+    """
 
     scan: ImageScan
     vulnerabilities: list[Vulnerability]
@@ -17,13 +20,15 @@ class ScanReport(Struct, frozen=True, kw_only=True):
 
 
 class ScanRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The image that a node is asked to scan.
+    """Asks a node to scan an image.
 
     Attributes:
-        image: the name, with the digest if that is known.
-        namespace: whose logins to registries are used.
-        confirmed: whether the registry has given the digest to this namespace, so that it need not be asked again.
-        source: the node that has the image, if the scanning node can only get it there; `image_id` is its id.
+        image: the image name, with the digest if known.
+        namespace: the namespace whose registry credentials are used.
+        confirmed: whether the registry has already resolved this digest for the namespace, so access need not be
+            checked again.
+        source: the node to fetch the image from, if the scanning node cannot get it elsewhere. `image_id` is the
+            image's ID there.
     """
 
     image: str
@@ -34,12 +39,12 @@ class ScanRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ScannerMissing(GatewayError):
-    """No node can scan the image now; the text says how to change that."""
+    """No node can scan the image at the moment. The message explains how to fix that."""
 
     code = "scanner_missing"
 
 
 class ImageNotScanned(GatewayError):
-    """This image cannot be scanned; the text says why."""
+    """This image cannot be scanned. The message gives the reason."""
 
     code = "image_not_scanned"

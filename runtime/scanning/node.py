@@ -1,4 +1,4 @@
-"""Scans images on this node, for users and for the cluster."""
+"""Runs vulnerability scans of images on this node, both for users and for the cluster's automatic scans."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ from runtime.supervision.containment import contain, explain
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 READ_TIMEOUT_S = 900.0
-"""To find the packages of an image: 2.5 s for most, minutes for 10 GB on a slow disk."""
+"""Timeout for listing an image's packages. Most take 2.5 s; a 10 GB image on a slow disk takes minutes."""
 MATCH_TIMEOUT_S = 300.0
 CHECKED_BYTES = 256 * 1024**2
-"""How much of the image is copied between two looks at the disk."""
+"""How many bytes of an image are copied between checks of free disk space."""
 _ARCHIVE = "image.tar"
 Pieces = AbstractAsyncContextManager[AsyncIterator[bytes]]
 Fetch = Callable[[str, ScanRequest], Pieces]
-"""`(node, request)` → the archive of the image on that node. Raises GatewayErrors."""
+"""A function of `(node, request)` that streams the image's archive from that node. Raises GatewayErrors."""
 
 
 class Offer(Struct, frozen=True):
-    """Whether this node can scan, with the reason if not, and the id of the image if it has it."""
+    """A node's ability to scan an image: whether it can, the reason if not, and the image's ID if present."""
 
     able: bool
     reason: str
@@ -56,7 +56,7 @@ class _Scan:
 
 
 class NodeScans:
-    """Scans go on when the client that asked has gone: the next one gets the result."""
+    """Runs this node's scans. A scan continues if its client disconnects, and the next client gets the result."""
 
     def __init__(
         self,
@@ -175,21 +175,21 @@ class NodeScans:
         return ScanReport(scan=result, vulnerabilities=report.vulnerabilities, warnings=warnings)
 
     async def _record(self, scan: ImageScan) -> str:
-        """Store the result in the cluster. Returns the reason if that fails, else ""."""
+        """Store the result in the cluster state. Return the reason for a failure, or "" on success."""
         if self._feature_level() < UNIDENTIFIED_ARCHIVES:
             scan = replace(scan, unidentified=None)
         return (await try_command(self._proposer, RecordImageScan(scan))).problem
 
     def _name(self, request: ScanRequest) -> str:
-        """The image's name on this node's engine."""
+        """Return the name that this node's engine uses for the image."""
         return self._pulls.name_on_engine(request.image, request.namespace)
 
     async def _list_packages(self, request: ScanRequest) -> tuple[PackageList, str]:
-        """Return the packages of the image, and why Java archives may be missing in them, or ""."""
+        """Return the image's packages, and the reason why Java archives may be missing from them (or "")."""
         packages = await self._find_packages(request, None)
         if not packages.may_grow:
             return packages, ""
-        # Other images are read during the download.
+        # Other images can be read during this download.
         if (await self._java.update() or 0.0) > packages.java_updated_at_s:
             try:
                 packages = await self._find_packages(request, packages)
@@ -198,7 +198,7 @@ class NodeScans:
         return packages, self._java.warning
 
     async def _find_packages(self, request: ScanRequest, outdated: PackageList | None) -> PackageList:
-        """Return the packages of the image, from the disk if it was scanned before and that list is not `outdated`."""
+        """Return the image's packages, using the list cached on disk unless it equals `outdated`."""
 
         async def recall(key: str) -> PackageList | None:
             known = await self._lists.get(key)
@@ -207,7 +207,8 @@ class NodeScans:
         name = self._name(request)
         digest = digest_in(name)
         first_read_at_s = self._now_s() if outdated is None else outdated.first_read_at_s
-        # What the cluster holds for a namespace, all its users may have. For other images, the registry decides.
+        # All users of a namespace may read its images in the cluster's registry. For other images, their registry
+        # decides.
         is_allowed = request.confirmed or name != request.image
         if digest and is_allowed and (known := await recall(digest)) is not None:
             return known
@@ -238,7 +239,7 @@ class NodeScans:
                         await self._check_room(place)
                         unchecked = 0
                     await file.write(piece)
-            # Trivy must read it, and not the daemon's other files.
+            # Trivy must be able to read this file, but not the daemon's other files.
             (place / _ARCHIVE).chmod(0o644)
             java_updated_at_s = self._java.updated_at_s
             document, unidentified = await self._trivy.list_packages(
@@ -252,14 +253,14 @@ class NodeScans:
         )
 
     async def _check_room(self, place: Path) -> None:
-        """Raises ScannerMissing if the copy of the image fills the disk."""
+        """Raise ScannerMissing if copying the image has left too little free disk space."""
         free = (await trio.to_thread.run_sync(shutil.disk_usage, place)).free
         if free < SPARED_BYTES:
             raise ScannerMissing(f"the disk of {self._node_id} is too full for a copy of the image")
 
     @asynccontextmanager
     async def archive(self, request: ScanRequest) -> AsyncIterator[AsyncIterator[bytes]]:
-        """The archive of an image that this node has, for a node that scans it. Raises EngineTrouble."""
+        """Stream a local image's archive to the node that will scan it. Raises EngineTrouble."""
         with _translated(request.image):
             found = await self._engine.ensure_image(self._name(request), policy="never")
             async with self._engine.export_image(found.image_id) as pieces:

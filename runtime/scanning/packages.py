@@ -1,6 +1,7 @@
-"""The lists of packages of scanned images, on this node's disk.
+"""An on-disk cache of the package lists of scanned images.
 
-The packages of an image never change, and matching them with a newer database takes a tenth of a second.
+An image's packages never change, and matching a cached list against a newer vulnerability database takes only a tenth
+of a second.
 """
 
 from __future__ import annotations
@@ -16,16 +17,16 @@ from msgspec import Struct
 from runtime.folders import read_entries
 
 KEPT = 500
-"""The most lists. Each takes some 20 to 200 KB."""
+"""Maximum number of cached lists. Each takes about 20 to 200 KB."""
 
 
 class PackageList(Struct, frozen=True, kw_only=True):
-    """What Trivy found in an image.
+    """The packages that Trivy found in an image.
 
     Attributes:
-        document: the packages, in CycloneDX.
-        unidentified: the file names of the Java archives that it could not identify.
-        java_updated_at_s: when the node's Java database was made; 0 if it had none.
+        document: the packages, in CycloneDX format.
+        unidentified: the file names of the Java archives that Trivy could not identify.
+        java_updated_at_s: when the node's Java database was published; 0 if there was none.
         first_read_at_s: when this node first read the image.
     """
 
@@ -36,12 +37,15 @@ class PackageList(Struct, frozen=True, kw_only=True):
 
     @property
     def may_grow(self) -> bool:
-        """Whether a newer Java database may identify more. One made after the image knows its libraries."""
+        """Whether a newer Java database might identify more archives.
+
+        A database published after the image was first read already knows its libraries.
+        """
         return bool(self.unidentified) and self.java_updated_at_s < self.first_read_at_s
 
 
 class PackageLists:
-    """By the digest or id of the image."""
+    """An on-disk LRU cache of package lists, keyed by image digest or ID."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -59,7 +63,7 @@ class PackageLists:
         return await trio.to_thread.run_sync(read)
 
     async def put(self, key: str, packages: PackageList) -> None:
-        """Forgets the list that was not used for the longest time if there are too many."""
+        """Store a package list, evicting the least recently used lists if the cache is full."""
 
         def write() -> None:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -73,5 +77,5 @@ class PackageLists:
         await trio.to_thread.run_sync(write)
 
     def _path(self, key: str) -> Path:
-        # Files without the suffix are of earlier versions, which did not note unidentified archives.
+        # Files without the suffix come from earlier versions, which did not record unidentified archives.
         return self._folder / f"{key.replace(':', '-')}.list"

@@ -1,4 +1,4 @@
-"""Reads the reports of Trivy (``--format json``). Pure."""
+"""Parses Trivy's JSON reports (``--format json``). Does no I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from consensus.model.image_scan import Severity, Vulnerability
 
 
 class Report(Struct, frozen=True):
-    """`system`: the distribution, such as ``debian 12.1``, or "". `packages`: how many packages were recognised."""
+    """A parsed Trivy report.
+
+    `system` is the distribution, such as ``debian 12.1``, or "". `packages` is the number of recognised packages.
+    """
 
     vulnerabilities: list[Vulnerability]
     system: str
@@ -50,7 +53,7 @@ class _Report(Struct, frozen=True, rename="pascal"):
 
 
 def read_report(text: bytes) -> Report:
-    """The most severe vulnerabilities come first. Raises msgspec.MsgspecError."""
+    """Parse a report, sorting the most severe vulnerabilities first. Raises msgspec.MsgspecError."""
     report = msgspec.json.decode(text, type=_Report)
     found = [_vulnerability(one) for result in report.results for one in result.vulnerabilities]
     found.sort(key=lambda one: (-one.severity, one.id, one.package))

@@ -1,4 +1,7 @@
-"""Scans the images that run: those without a result, and all after an update of the vulnerability database."""
+"""Automatically scans the images of apps and jobs for vulnerabilities.
+
+An image is scanned if it has no result yet, and again after each update of the vulnerability database.
+"""
 
 from __future__ import annotations
 
@@ -26,11 +29,13 @@ log = structlog.get_logger()
 
 INTERVAL_S = 60.0
 PATIENCE_S = 3600.0
-"""How long an image stays to the nodes that run it. Then they have no scanner, and another node pulls the image."""
+"""How long scanning an image is left to the nodes that run it. After that, they are assumed to lack a scanner, and
+another node pulls the image.
+"""
 
 
 class RunningImage(Struct, frozen=True):
-    """An image of an app or job. `here`: whether a task on this node uses it."""
+    """An image used by an app or job. `here` is true if a task on this node uses it."""
 
     image: str
     namespace: str
@@ -38,7 +43,10 @@ class RunningImage(Struct, frozen=True):
 
 
 def running_images(state: State, node_id: str) -> dict[str, RunningImage]:
-    """By `scan_key`. Takes a while if there are thousands of apps, so it should run in a thread."""
+    """Return the images of all apps and jobs, keyed by `scan_key`.
+
+    This is slow with thousands of apps, so run it in a thread.
+    """
     found: dict[str, RunningImage] = {}
     for task in state.list_node_tasks(node_id):
         spec = state.specs[task.app, task.revision]
@@ -59,7 +67,7 @@ def due(
     data_updated_at_s: float,
     waited_s: Callable[[str], float],
 ) -> Iterator[RunningImage]:
-    """The images that this node should scan now. `waited_s`: how long an image has had no result."""
+    """Yield the images that this node should scan now. `waited_s` returns how long an image has had no result."""
     for key, running in sorted(images.items()):
         scan = state.image_scans.get(key)
         if scan is None:
@@ -102,7 +110,7 @@ class RunningScans:
                 log.debug("running_images_not_scanned", reason=str(error))
 
     async def look(self) -> None:
-        """Scan the images that are due, one after the other. Raises ScannerMissing."""
+        """Scan the images that are due, one at a time. Raises ScannerMissing."""
         if self._fsm.state.feature_level < get_first_level(ImageScan) or self._scans.obstacle:
             return
         state, now_s = self._fsm.state, trio.current_time()
@@ -122,7 +130,7 @@ class RunningScans:
         ):
             key = scan_key(running.image)
             if self._fsm.state.image_scans.get(key) is not state.image_scans.get(key):
-                # Another node, or a user, was faster.
+                # Another node or a user has scanned it in the meantime.
                 continue
             request = ScanRequest(image=running.image, namespace=running.namespace, confirmed=True)
             try:

@@ -1,7 +1,7 @@
-"""Runs Trivy on files of this node: never on the engine's socket, and without the daemon's privileges.
+"""Runs the Trivy scanner on local files, without the engine's socket or the daemon's privileges.
 
-Trivy parses what strangers have built. It runs as `nobody` where the daemon is root, in a directory of its own, with
-limits of time and memory, and at a low priority. Only downloads of the databases have a network.
+Trivy parses untrusted images. It therefore runs as `nobody` if the daemon is root, in its own directory, with time and
+memory limits, and at low priority. Only database downloads have network access.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from runtime.scanning.log import find_reason, find_unidentified
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 MEMORY_LIMIT_KB = 8 * 1024 * 1024
-"""Of address space. Trivy maps its database, which takes 1 GiB, and keeps the package files of one layer."""
+"""Address space limit. Trivy memory-maps its 1 GiB database, and holds the package files of one layer."""
 _SOFT_MEMORY_LIMIT = "2GiB"
 _NO_UPDATES = ("--skip-db-update", "--skip-java-db-update", "--cache-backend", "memory")
 _END_BYTES = 64 * 1024
-"""Of a log, in which the reason of a failure is."""
+"""How much of the end of the log is searched for the reason of a failure."""
 _GRACE_S = 60.0
-"""By which Trivy's own time limit, by default 5 minutes, is longer than ours."""
+"""Margin by which Trivy's own timeout (5 minutes by default) is set to exceed ours."""
 _PLACE = "work-"
 _PROXIES = ("HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR")
 _LIMITED = 'ulimit -v "$0" && exec nice -n 5 "$@"'
@@ -37,11 +37,11 @@ _INSTALL = "install Trivy (https://trivy.dev) on a node, in the daemon's PATH or
 
 
 class Trivy:
-    """Runs the scanner Trivy.
+    """Runs the Trivy scanner.
 
     Args:
-        program: a name in PATH or a path; None: this node does not scan.
-        folder: has the databases in `db` and `java-db`.
+        program: a name in PATH, or a path; None if this node does not scan.
+        folder: the directory that holds the databases, in `db` and `java-db`.
     """
 
     def __init__(self, program: str | None, folder: Path) -> None:
@@ -51,20 +51,23 @@ class Trivy:
 
     @property
     def warning(self) -> str:
-        """Why the last scan had a network; "" if it had none."""
+        """A warning that the last scan ran without network isolation; "" if it was isolated."""
         problem = "" if self._offline is None else self._offline.problem
         return f"Trivy could use the network of its node: {problem}" if problem else ""
 
     @property
     def path(self) -> str:
-        """Where the program is, which may be installed while the daemon runs. Raises ScannerMissing."""
+        """The path of the Trivy binary. Raises ScannerMissing.
+
+        It is looked up each time, since Trivy may be installed while the daemon runs.
+        """
         path = None if self._program is None else shutil.which(self._program)
         if path is None:
             raise ScannerMissing(_INSTALL)
         return os.path.abspath(path)
 
     async def clean(self) -> None:
-        """Remove what scans have left behind that a crash of the daemon ended."""
+        """Delete temporary files left by scans that a daemon crash interrupted."""
 
         def remove() -> None:
             remove_caches(self.folder)
@@ -75,7 +78,7 @@ class Trivy:
 
     @asynccontextmanager
     async def workplace(self) -> AsyncIterator[Path]:
-        """A new directory on the node's disk, which only Trivy and the daemon can read."""
+        """Yield a temporary directory on the node's disk that only Trivy and the daemon can read."""
 
         def make() -> Path:
             self.folder.mkdir(mode=0o755, exist_ok=True)
@@ -96,7 +99,7 @@ class Trivy:
     ) -> tuple[bytes, list[str]]:
         """Return the packages of the image in the file `archive`, in CycloneDX, and its unidentified Java archives.
 
-        `with_java`: whether `folder` has the Java database. Raises ScannerMissing, ImageNotScanned.
+        `with_java` says whether `folder` has the Java database. Raises ScannerMissing, ImageNotScanned.
         """
         arguments = ("image", "--input", archive, "--format", "cyclonedx", "--debug")
 
@@ -105,12 +108,12 @@ class Trivy:
                 packages = await self._report(place, arguments, log, java=java, timeout_s=timeout_s)
                 return packages, await trio.to_thread.run_sync(_read_unidentified, log)
 
-        # Most images do not need the database, which may have to be copied for Trivy.
+        # Try without the Java database first: most images do not need it, and it may have to be copied for Trivy.
         packages, unidentified = await read(java=False)
         return await read(java=True) if unidentified and with_java else (packages, unidentified)
 
     async def match(self, place: Path, packages: bytes, *, timeout_s: float) -> bytes:
-        """The report on the vulnerabilities of `packages`, in JSON. Raises ScannerMissing, ImageNotScanned."""
+        """Return Trivy's JSON vulnerability report for `packages`. Raises ScannerMissing or ImageNotScanned."""
         await trio.Path(place / "packages.json").write_bytes(packages)
         arguments = ("sbom", "packages.json", "--scanners", "vuln", "--format", "json", "--list-all-pkgs")
         return await self._report(place, (*arguments, "--quiet", "--offline-scan"), timeout_s=timeout_s)
@@ -148,7 +151,7 @@ class Trivy:
         *,
         timeout_s: float,
     ) -> None:
-        """Run Trivy. Its log goes to the file `log`, if it is long."""
+        """Run Trivy, writing its log to the file `log` if given. Use `log` when the output may be long."""
         arguments = (*arguments, "--timeout", f"{timeout_s + _GRACE_S:.0f}s")
         command = [*confinement.prefix, "/bin/sh", "-c", _LIMITED, str(MEMORY_LIMIT_KB), self.path, *arguments]
         environment = {

@@ -1,11 +1,12 @@
-"""Contains an unexpected error to the object that caused it.
+"""Error isolation for the daemon: an unexpected error affects only the object that caused it.
 
-The daemon consists of parts, such as the agent or the proxy. A part works on units: tasks, apps, routes, receivers.
+The daemon consists of components, such as the agent or the proxy. A component works on units, such as tasks, apps,
+routes or alert receivers.
 
-containment  pure: catches the error of one unit, and hands it to the part in which the code runs
-restarts     restarts a part or a long-lived unit after an error
-workers      runs a task for each wanted key, such as each receiver of alerts
-failures     tracks current failures, for alerts, health and metrics
-problems     tracks expected failures that last, for alerts
-supervisor   starts the parts, each with its own record of failures
+containment  pure: catches one unit's error, and reports it to the component in which the code runs
+restarts     restarts a component or a long-lived unit after an error
+workers      runs one task for each key of a changing set, such as each alert receiver
+failures     tracks current unexpected errors, for alerts, health and metrics
+problems     tracks expected failures that persist, for alerts
+supervisor   starts the components, each with its own failure record
 """

@@ -1,7 +1,8 @@
-"""Catches the unexpected error of one unit of work, so that the other units go on. Pure, apart from the report.
+"""Error boundaries: catch and report one unit of work's unexpected error, so that the other units continue.
 
-Errors are reported to the part in which the code runs. It is found by a context variable, which tasks and worker
-threads inherit. Outside of a part, as in a unit test, nobody would see the report, so the error is raised instead.
+Errors are reported to the daemon component in which the code runs. The component is found through a context variable,
+which tasks and worker threads inherit. Outside any component, as in a unit test, nobody would see the report, so the
+error is raised instead.
 """
 
 from __future__ import annotations
@@ -15,20 +16,25 @@ T = TypeVar("T")
 
 
 class FailureSink(Protocol):
-    """The record of one part. A `unit` is a phrase for users, such as ``app shop/web``; "" is the whole part."""
+    """Receives the errors of one component.
+
+    A `unit` is a user-facing name such as ``app shop/web``, or "" for the whole component.
+    """
 
     def add(self, unit: str, error: BaseException, *, lasting: bool) -> None:
-        """Record an error. A `lasting` one is shown until `clear`, another one until it has not recurred for a time."""
+        """Record an error. A `lasting` error is shown until `clear` is called; others expire once they stop
+        recurring.
+        """
 
     def clear(self, unit: str) -> None:
-        """Forget the error of a unit that works again, or no longer exists."""
+        """Clear the error of a unit that works again or no longer exists."""
 
 
 current_part: ContextVar[FailureSink | None] = ContextVar("current_part", default=None)
 
 
 def contain(unit: str, error: BaseException, *, lasting: bool = False) -> None:
-    """Report an error that the caller has caught. Raises it outside of a part."""
+    """Report a caught error to the current component. Outside any component, re-raise it."""
     part = current_part.get()
     if part is None:
         raise error
@@ -37,7 +43,10 @@ def contain(unit: str, error: BaseException, *, lasting: bool = False) -> None:
 
 @contextmanager
 def contained(unit: str) -> Iterator[None]:
-    """Report an error of the block, and go on after it. For work that is done only once, or repeated anyway."""
+    """Catch and report any error in the block, and continue after it.
+
+    Use this for work that is done only once, or that is repeated anyway.
+    """
     try:
         yield
     except Exception as error:
@@ -45,7 +54,7 @@ def contained(unit: str) -> Iterator[None]:
 
 
 def collect(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]]) -> list[T]:
-    """Return all items that `make` yields for `names`, but none of a name for which it raises.
+    """Return all items that `make` yields for `names`. If it raises for a name, report that and skip its items.
 
     `kind` says what the names are, such as ``app``.
     """
@@ -59,10 +68,10 @@ def collect(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]])
 
 
 def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[str]], T]) -> T:
-    """Return the result of `work` for all `names`; after an error, for all but the names that cause it.
+    """Return `work(names)`. If that raises, report and omit the names that cause the error, and try again.
 
-    This is for work that needs its units together, such as a placement. `work` must have no side effects: the failing
-    names are found by calling it with halves of them. An error that also occurs without any name is raised.
+    This is for work that must process its units together, such as placement. `work` must have no side effects, because
+    the failing names are found by bisection. An error that also occurs with no names is raised.
     """
     names = list(names)
     try:
@@ -87,7 +96,7 @@ def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[
 
 
 class _Noting:
-    """Passes errors on to a part, and notes their units."""
+    """A `FailureSink` that forwards errors to a component, and collects the names of the failed units."""
 
     def __init__(self, part: FailureSink, units: set[str]) -> None:
         self._part = part
@@ -103,7 +112,7 @@ class _Noting:
 
 @contextmanager
 def note_failures() -> Iterator[set[str]]:
-    """Yield a set that receives the units whose errors are contained within the block, for a loop that tries again."""
+    """Yield a set that collects the units whose errors are reported inside the block, so a loop can retry them."""
     part, units = current_part.get(), set[str]()
     token = current_part.set(None if part is None else _Noting(part, units))
     try:
@@ -113,10 +122,10 @@ def note_failures() -> Iterator[set[str]]:
 
 
 class Units:
-    """Guards work that is done only when its object changes, so that an error is shown until the work succeeds.
+    """An error boundary for work that runs only when its object changes. Errors stay visible until it succeeds.
 
     Attributes:
-        failed: the names whose last attempt failed. The owner tries them again at its next update.
+        failed: the names whose last attempt failed. The owner retries them at its next update.
     """
 
     def __init__(self, kind: str) -> None:
@@ -125,7 +134,7 @@ class Units:
 
     @contextmanager
     def guard(self, name: str) -> Iterator[None]:
-        """Report an error of the block as that unit's, and go on after it."""
+        """Catch any error in the block and report it for the unit `name`. Success clears the unit's earlier error."""
         try:
             yield
         except Exception as error:
@@ -139,15 +148,16 @@ class Units:
 
 
 def describe(error: BaseException) -> str:
-    """Name an error by its type and the line that raised it, as in ``ValueError in log_targets.py:36``.
+    """Describe an error by its type and the line that raised it, as in ``ValueError in log_targets.py:36``.
 
-    The error's text is left out: it may quote a password, and the description goes to alert receivers and to all users.
+    The error's message is omitted, because it may contain a password and the description is shown to alert receivers
+    and all users.
     """
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     place, frame = "", error.__traceback__
     while frame is not None:
-        # The last line of Hivemind's own code says more than a line of a library.
+        # The innermost line of Hivemind's own code is more useful than a line of a library.
         if not place or frame.tb_frame.f_globals.get("__name__", "").startswith(_OWN_PACKAGES):
             place = f" in {frame.tb_frame.f_code.co_filename.rpartition('/')[2]}:{frame.tb_lineno}"
         frame = frame.tb_next
@@ -155,7 +165,7 @@ def describe(error: BaseException) -> str:
 
 
 def explain(error: BaseException) -> str:
-    """Word an error for the status of the object that caused it."""
+    """Return a message about an unexpected error, for the status of the object that caused it."""
     return f"unexpected {describe(error)}; the node's log has the traceback"
 
 

@@ -1,4 +1,4 @@
-"""The parts and units of this daemon that fail now."""
+"""Tracks which of the daemon's components, and which of their work units, currently have unexpected errors."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ from runtime.supervision.containment import describe
 log = structlog.get_logger()
 
 QUIET_S = 60.0
-"""How long an error must not recur before its unit counts as working again."""
+"""How long an error must stay absent before its unit counts as recovered."""
 _LOG_AGAIN_S = 60.0
 """An error that keeps recurring is logged at most this often."""
 
 
 class Failure(Struct, frozen=True):
-    """The last error of a unit. `unit` is "" for a whole part, and `cause` names the error without its text."""
+    """The last error of a unit of work.
+
+    `unit` is "" for a whole component. `cause` gives the error's type and location, but not its message.
+    """
 
     unit: str
     cause: str
@@ -34,10 +37,10 @@ class _Entry(Struct):
 
 
 class Failures:
-    """Logs and remembers the unexpected errors of all parts.
+    """Logs and tracks the unexpected errors of all components.
 
     Attributes:
-        counts: the number of errors since the daemon's start, for each part.
+        counts: the number of errors of each component since the daemon started.
     """
 
     def __init__(self) -> None:
@@ -47,12 +50,12 @@ class Failures:
         self.counts: Counter[str] = Counter()
 
     def open_part(self, part: str) -> PartFailures:
-        """Return the record into which a part reports."""
+        """Return the sink through which a component reports its errors."""
         self.counts[part] += 0
         return PartFailures(self, part, self._token)
 
     def list_current(self) -> dict[str, list[Failure]]:
-        """Return what fails now, by part, sorted by the names of parts and units."""
+        """Return the current failures by component, sorted by component and unit name."""
         self._drop_expired()
         current: dict[str, list[Failure]] = {}
         for part, unit in sorted(self._entries):
@@ -60,13 +63,13 @@ class Failures:
         return current
 
     async def wait_changed(self) -> None:
-        """Return when the result of `list_current` may have changed since its last call."""
+        """Wait until the result of `list_current` may have changed since its last call."""
         with trio.move_on_at(min((entry.until_s for entry in self._entries.values()), default=math.inf)):
             await self._changed.wait()
         self._changed = trio.Event()
 
     def add(self, part: str, unit: str, error: BaseException, lasting: bool) -> None:
-        """Record an error, and log it with its traceback unless the same one was logged a moment ago."""
+        """Record an error, and log it with its traceback unless the same error was logged recently."""
         now_s, cause = trio.current_time(), describe(error)
         self.counts[part] += 1
         entry = self._entries.get((part, unit))
@@ -82,7 +85,7 @@ class Failures:
             self._changed.set()
 
     def release(self, part: str) -> None:
-        """Let the lasting errors of a part expire. A part that starts again does not know which ones to clear."""
+        """Let a component's persistent errors expire, because after a restart it does not know which ones to clear."""
         for (name, _), entry in self._entries.items():
             if name == part:
                 entry.until_s = min(entry.until_s, trio.current_time() + QUIET_S)
@@ -96,7 +99,7 @@ class Failures:
 
 
 class PartFailures:
-    """The `FailureSink` of one part. Worker threads may call it, too: the event loop does the recording."""
+    """The `FailureSink` of one component. It is thread-safe, because it does the recording in the event loop."""
 
     def __init__(self, failures: Failures, part: str, token: trio.lowlevel.TrioToken) -> None:
         self._failures = failures

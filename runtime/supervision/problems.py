@@ -1,7 +1,8 @@
-"""Expected failures that the daemon retries, and that need a person if they last.
+"""Tracks expected failures that the daemon retries, and that need an operator if they persist.
 
-Code calls `note_problem` after each failed attempt, with the event that it logs. Once attempts have failed for
-LASTING_S, the node raises an alert. A problem ends when it is no longer noted, so a deleted object leaves none behind.
+Code calls `note_problem` after each failed attempt, with the event name that it logs. Once attempts have been failing
+for `LASTING_S`, the node raises an alert. A problem expires when it is no longer reported, so a deleted object leaves
+none behind.
 """
 
 from __future__ import annotations
@@ -14,9 +15,9 @@ import trio
 from msgspec import Struct
 
 LASTING_S = 300.0
-"""Longer than restarts, elections and the delays of an overloaded machine."""
+"""How long a problem must persist to raise an alert. Longer than restarts, elections and overload delays."""
 _ATTEMPT_S = 120.0
-"""The time that an attempt may take, beside the pause before it."""
+"""The time allowed for one attempt, excluding the delay before it."""
 
 _DISK = "check `dmesg` and the free space of the pool's disk"
 _FILES = "raise the daemon's limit of open files, or add memory"
@@ -59,7 +60,7 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
     "volume_not_removed": ("cannot remove a deleted volume", "check the container engine and the disk"),
     "voter_change_failed": ("cannot change the set of voters", "check the nodes in `hivemind cluster status`"),
 }
-"""By event, what the node fails to do, and the next step."""
+"""For each event name: what the node fails to do, and what the operator should do."""
 
 
 class _Entry(Struct):
@@ -70,7 +71,7 @@ class _Entry(Struct):
 
 
 class Problems:
-    """The problems of one daemon. Times are by trio's clock."""
+    """The current problems of one daemon. Times are on trio's clock."""
 
     def __init__(self) -> None:
         self._entries: dict[tuple[str, str], _Entry] = {}
@@ -89,7 +90,7 @@ class Problems:
         self._entries.pop((event, subject), None)
 
     def list_lasting(self) -> dict[str, list[str]]:
-        """Return the reasons by event, each with its subject."""
+        """Return the reasons of the persistent problems by event name, each prefixed with its subject."""
         now_s, lasting = trio.current_time(), dict[str, list[str]]()
         self._entries = {key: entry for key, entry in self._entries.items() if entry.until_s > now_s}
         for (event, subject), entry in sorted(self._entries.items()):
@@ -98,7 +99,7 @@ class Problems:
         return lasting
 
     async def wait_for_any(self) -> None:
-        """Return once there is a problem, which need not last yet."""
+        """Wait until there is any problem, even one that is not persistent yet."""
         if not self._entries:
             self._has_entries = trio.Event()
             await self._has_entries.wait()
@@ -108,16 +109,17 @@ current_problems: ContextVar[Problems | None] = ContextVar("current_problems", d
 
 
 def note_problem(event: str, reason: str, *, subject: str = "", again_s: float = 0.0) -> None:
-    """Note a failed attempt, in the event loop. `reason` is shown to users and alert receivers.
+    """Record a failed attempt. Call this in the event loop. `reason` is shown to users and alert receivers.
 
     Args:
-        again_s: the longest pause before the next attempt. With infinity, the problem stays until `end_problem`.
+        again_s: the maximum delay before the next attempt. If it is infinite, the problem stays until `end_problem` is
+            called.
     """
     if (problems := current_problems.get()) is not None:
         problems.note(event, subject, reason, again_s)
 
 
 def end_problem(event: str, *, subject: str = "") -> None:
-    """Note a success, after which the next failure counts as the first one."""
+    """Record a success, so that the next failure counts as the first."""
     if (problems := current_problems.get()) is not None:
         problems.end(event, subject)

@@ -1,4 +1,4 @@
-"""Runs long-lived work again after an unexpected error."""
+"""Restarts long-running work, with backoff, after an unexpected error."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from runtime.supervision.containment import contain, current_part
 
 FIRST_PAUSE_S = 0.5
 LAST_PAUSE_S = 30.0
-"""Shorter than `failures.QUIET_S`, so that the alert about work that keeps failing is not resolved between attempts."""
+"""The maximum backoff.
+
+It is shorter than `failures.QUIET_S`, so that the alert for work that keeps failing is not resolved between attempts.
+"""
 
 
 async def keep_running(unit: str, run: Callable[[], Awaitable[object]]) -> None:
-    """Call `run` until it returns. Each error is reported as the failure of `unit`, and followed by a growing pause.
+    """Call `run` until it returns normally. Report each error as a failure of `unit`, and retry with backoff.
 
     A unit that is cancelled, because its object was changed or deleted, no longer counts as failing.
     """
@@ -41,7 +44,7 @@ async def keep_running(unit: str, run: Callable[[], Awaitable[object]]) -> None:
 
 
 class StartSignal(trio.TaskStatus[Any]):
-    """A `task_status` that calls a function. Unlike the one of `Nursery.start`, it may be used by each new attempt."""
+    """A `task_status` that calls a function. Unlike the one from `Nursery.start`, every attempt can reuse it."""
 
     def __init__(self, on_start: Callable[[], None]) -> None:
         self._on_start = on_start

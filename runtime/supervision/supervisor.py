@@ -1,4 +1,4 @@
-"""Starts the parts of the daemon, and starts each one again after an unexpected error."""
+"""Starts the daemon's components, and restarts each one after an unexpected error."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from runtime.supervision.restarts import StartSignal, keep_running
 
 
 class Part(Struct, frozen=True):
-    """A task that the daemon runs for as long as it lives.
+    """A component: a supervised task that runs for the daemon's whole lifetime.
 
     Attributes:
-        name: for alerts and metrics, in lower case with hyphens.
-        run: does the work, and must be able to run again after an error at any point. If it has a `task_status`
-            parameter, the next part starts only after this one has reported its start, or has failed.
-        optional: whether safe mode leaves the part out.
-        outbound: whether it acts outside the cluster, so that a restore rehearsal leaves it out.
+        name: used in alerts and metrics; lower case with hyphens.
+        run: does the work, and must be safe to call again after an error at any point. If it has a `task_status`
+            parameter, the next component starts only after this one has started or failed.
+        optional: whether the component is skipped in safe mode.
+        outbound: whether the component acts on systems outside the cluster, and so is skipped in a restore rehearsal.
     """
 
     name: str
@@ -31,7 +31,7 @@ class Part(Struct, frozen=True):
 
 
 class Supervisor:
-    """Runs parts in `nursery`, and records their errors in `failures`. `safe_mode` leaves out the optional ones."""
+    """Runs components in `nursery`, and records their errors in `failures`. `safe_mode` skips the optional ones."""
 
     def __init__(self, nursery: trio.Nursery, failures: Failures, *, safe_mode: bool = False) -> None:
         self._nursery = nursery
@@ -39,7 +39,7 @@ class Supervisor:
         self._safe_mode = safe_mode
 
     async def start(self, parts: Iterable[Part]) -> None:
-        """Start the parts in order."""
+        """Start the components in order."""
         for part in parts:
             if not (part.optional and self._safe_mode):
                 started = trio.Event()
@@ -53,8 +53,8 @@ class Supervisor:
             try:
                 await self._run(part, started)
             except Exception:
-                # Whatever ended the part, its next run does not know which lasting errors this one has recorded, so
-                # they must expire. `keep_running` records this error and starts the part again.
+                # The component's next run does not know which persistent errors this run recorded, so let them expire.
+                # `keep_running` records this error and restarts the component.
                 self._failures.release(part.name)
                 raise
             finally:

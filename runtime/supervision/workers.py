@@ -1,4 +1,4 @@
-"""Runs a task for each member of a set that changes."""
+"""Runs one supervised background task for each key of a changing set."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ Work = Callable[[], Awaitable[None]]
 
 
 class Workers:
-    """Tasks in `nursery`, one for each key.
+    """A set of tasks in `nursery`, one for each key.
 
-    An unexpected error is reported as the failure of its unit, and starts that work again. Work that returns is done:
-    it starts again only if its key leaves the set and comes back.
+    After an unexpected error, the failure is reported and the task is restarted. A task that returns is finished: it
+    runs again only if its key is removed and added back.
     """
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -25,7 +25,10 @@ class Workers:
         self._scopes: dict[Hashable, trio.CancelScope] = {}
 
     def update(self, wanted: Mapping[Key, tuple[str, Work]]) -> None:
-        """Cancel the tasks whose keys are not wanted, and start those of new keys. Values are the unit and the work."""
+        """Start tasks for new keys in `wanted`, and cancel the tasks of keys that are gone.
+
+        Each value is the unit name for error reports and the function to run.
+        """
         for key in self._scopes.keys() - wanted.keys():
             self._scopes.pop(key).cancel()
         for key, (unit, work) in wanted.items():

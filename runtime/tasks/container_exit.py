@@ -1,4 +1,4 @@
-"""Why and after what time a container exited, read from its last known state. Pure."""
+"""Derives a container's exit reason and run time from its last known state."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ INTERRUPTED = "stopped with its container engine or its machine"
 
 
 def exit_message(container: ContainerState, *, has_memory_limit: bool) -> str:
-    """The reason to show users; "" if the engine gives none."""
+    """Return the exit reason to show to users, or "" if the engine gives none."""
     if container.interrupted:
         return INTERRUPTED
-    # With cgroup v1, the engine sets the flag for all containers when together they run out of memory.
+    # With cgroup v1, the engine sets the OOM flag on all containers when they collectively run out of memory.
     if container.oom_killed and container.exit_code != 0:
         if has_memory_limit:
             return "killed: it ran out of memory"

@@ -1,4 +1,4 @@
-"""Builds the engine's container spec from a task and the spec of its app or job. Pure."""
+"""Translates a task and its app or job spec into the container engine's spec. Does no I/O."""
 
 from __future__ import annotations
 
@@ -42,18 +42,19 @@ _NO_SEARCH, _LARGE_ANSWERS = ".", "edns0"
 
 
 class Replica(Struct, frozen=True, kw_only=True):
-    """What all containers of a task have in common.
+    """The settings that all containers of one task share.
 
     Attributes:
         spec: the spec of the task's app, or `JobSpec.task_spec`.
-        node_address: the address of the node at which other nodes reach it.
-        address: the replica's own address; None while it has none, since no container of it runs.
-        attachment: the overlay's configuration; None for the engine's default network.
-        find_volume: returns a volume of the cluster by name.
-        engine_names: the engine's names of the volumes that the container mounts.
-        service_links: the variables of `service_links`. Those of the spec replace them.
-        holding: the GPUs and CDI devices that the replica has got.
-        hostname: the one that it takes over from its predecessors; see `find_hostname`.
+        node_address: the address at which other nodes reach this node.
+        address: the replica's own IP address. None while none of its containers is running.
+        attachment: the overlay network's configuration, or None for the engine's default network.
+        find_volume: looks up a volume of the cluster by name.
+        engine_names: the engine's names for the volumes that the container mounts.
+        service_links: the Kubernetes-style environment variables from `service_links`. The spec's variables override
+            them.
+        holding: the GPUs and CDI devices allocated to the replica.
+        hostname: the hostname inherited from the replica's predecessors; see `find_hostname`.
     """
 
     task: Task
@@ -73,14 +74,14 @@ class Replica(Struct, frozen=True, kw_only=True):
 def container_spec(
     replica: Replica, container: AppSpec | SideContainer, *, image: ImageRef | None = None, joins: str = ""
 ) -> ContainerSpec:
-    """One container of `replica`: the main one if `container` is the replica's spec itself.
+    """Build the spec for one container of `replica`. Pass the replica's own spec as `container` for the main one.
 
-    Hivemind's labels override the user's labels of the same name. If the container has no health check of its own, the
+    Hivemind's labels override user labels with the same name. If the container has no health check of its own, the
     check of `image` is stored in a label, where `image_check` finds it. Jobs are not probed.
 
     Args:
-        joins: the engine's id of the container whose network the new one shares, with all that belongs to a network:
-            ports, host names and resolvers.
+        joins: the engine id of the container whose network namespace the new one shares, including its ports, hostnames
+            and resolvers.
 
     Raises:
         InvalidSpec: a variable needs the replica's address, which is not known yet.
@@ -100,7 +101,7 @@ def container_spec(
         args=_with_facts(args, facts),
         env={**_run_env(task), **facts, **{name: _with_fact(text, facts) for name, text in container.env.items()}},
         labels={
-            # The node reads the file that this label names.
+            # Users must not set this label, because the node reads the file that it names.
             **{name: text for name, text in spec.labels.items() if name != labels.SECRET_VARIABLES},
             **labels.own_labels(replica.cluster_id, replica.node_id),
             labels.APP: task.app,
@@ -160,7 +161,7 @@ def container_spec(
 
 
 def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> tuple[str, ...]:
-    """Raises InvalidSpec."""
+    """Return the names of the CDI devices allocated to the container. Raises `InvalidSpec` if they are missing."""
     if not (container.gpus or any(map(is_cdi_name, container.devices))):
         return ()
     if replica.holding is None:
@@ -169,7 +170,7 @@ def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> t
 
 
 def command_line(container: WorkloadSpec | SideContainer) -> tuple[tuple[str, ...] | None, tuple[str, ...] | None]:
-    """The engine's `command` and `args`, which replace the image's entrypoint and command.
+    """Return the engine's `command` and `args`, which replace the image's entrypoint and command.
 
     Without `entrypoint`, the container's `command` replaces the image's entrypoint, as in Kubernetes. With it,
     `command` replaces the image's command, as in Docker, and `args` follow it.
@@ -191,14 +192,14 @@ def _ports(spec: AppSpec) -> tuple[ContainerPort, ...]:
 
 
 def _connected(container: ContainerSpec, replica: Replica) -> ContainerSpec:
-    """`container` with the network of its replica."""
+    """Return `container` with its replica's network, DNS and hostname settings."""
     spec, attachment = replica.spec, replica.attachment
     resolvers = () if attachment is None or spec.network_mode == "none" else attachment.resolvers
     search, options = tuple(spec.dns_search), tuple(spec.dns_opt)
     if resolvers and not spec.dns:
         # Hivemind's resolvers apply the machine's search domains. If the container applied them, its C library might
-        # look up a name there before it looks up the cluster's name. The machine's options are not copied either: with
-        # `ndots` among them, Docker's own resolver would answer names without a dot with an empty answer.
+        # try them before the cluster's own names. The machine's options are not copied either: with `ndots`, Docker's
+        # own resolver would return an empty response for names without a dot.
         search, options = search or (_NO_SEARCH,), (_LARGE_ANSWERS, *options)
     return msgspec.structs.replace(
         container,
@@ -217,7 +218,7 @@ def read_image_ports(container_labels: Mapping[str, str]) -> frozenset[int]:
 
 
 def image_check(container_labels: Mapping[str, str]) -> ImageCheck | None:
-    """The image's health check that `container_spec` stored in the labels; None if there is none."""
+    """Return the image's health check that `container_spec` stored in the labels, or None."""
     written = container_labels.get(labels.IMAGE_CHECK)
     try:
         return None if written is None else msgspec.json.decode(written, type=ImageCheck)
@@ -226,7 +227,7 @@ def image_check(container_labels: Mapping[str, str]) -> ImageCheck | None:
 
 
 def _run_env(task: Task) -> dict[str, str]:
-    """Environment variables for a job's attempt: the id of its run, and its index within the run, from 0."""
+    """Return the environment variables of a job task: the id of its run, and its zero-based index in the run."""
     return {"HIVEMIND_RUN": task.run, "HIVEMIND_RUN_INDEX": str(task.slot - 1)} if task.run else {}
 
 
@@ -235,12 +236,15 @@ def _with_facts(words: tuple[str, ...] | None, facts: Mapping[str, str]) -> tupl
 
 
 def _with_fact(text: str, facts: Mapping[str, str]) -> str:
-    """`text` with the values of `facts` for ``$(NAME)``. Other names stay: a shell may run them."""
+    """Expand ``$(NAME)`` references in `text` from `facts`. Unknown names stay, because a shell may execute them."""
     return _REFERENCE.sub(lambda match: facts.get(match[1], match[0]), text) if facts else text
 
 
 def _facts_env(replica: Replica, container: ContainerSettings) -> dict[str, str]:
-    """The variables of `env_fields`. Raises InvalidSpec."""
+    """Return the environment variables that `env_fields` requests, such as the replica's address or slot.
+
+    Raises `InvalidSpec` if a value is not known yet.
+    """
     if not container.env_fields:
         return {}
     task, spec = replica.task, replica.spec

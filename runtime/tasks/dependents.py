@@ -1,7 +1,8 @@
-"""Delays the stop signal of a deleted app's replica until the deleted apps that depend on it have ended.
+"""Stops the replicas of deleted apps in reverse dependency order.
 
-The leader orders the stop of apps that still exist. It cannot keep the replicas of a deleted app wanted, because a new
-app of the same name would take them for its own.
+A replica's stop signal is delayed until the deleted apps that depend on it have exited. For apps that still exist, the
+leader orders the stops. It cannot do that for a deleted app by keeping its replicas in the desired state, because a new
+app with the same name would adopt them.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ log = structlog.get_logger()
 
 
 async def wait_for_dependents(fsm: StateMachine, task_id: str) -> None:
-    """Return when the task may be stopped, at the latest after the time that its dependents may take to stop."""
+    """Wait until the deleted apps that depend on this task's app have stopped, or their maximum stop time passes."""
     task = fsm.state.tasks.get(task_id)
     if task is None or task.run or task.app in fsm.state.apps:
         return

@@ -1,4 +1,4 @@
-"""Feeds this node's task lifecycles and performs the effects that they return."""
+"""Drives the state machines of this node's tasks: feeds them inputs and performs the effects they return."""
 
 from __future__ import annotations
 
@@ -65,17 +65,17 @@ from runtime.volumes.turns import VolumeTurns
 log = structlog.get_logger()
 
 LEAST_GRACE_S = 2.0
-"""The time between the stop signal and the kill if `pre_stop` has used up the grace period, as in Kubernetes."""
+"""Minimum time between the stop signal and the kill if `pre_stop` used up the grace period, as in Kubernetes."""
 _RECHECK_WRITERS_S = 5.0
 RETRY_AFTER_ERROR_S = 5.0
-"""The pause before a lifecycle that has raised an error gets another try."""
+"""Delay before a lifecycle that raised an exception is retried."""
 
 
 class TaskDriver:
-    """Holds one lifecycle for each task that is assigned to this node or has a container here.
+    """Runs one lifecycle (state machine) for each task that is assigned to this node or has a container here.
 
-    Operations, probes and timers run in `nursery`. The lifecycles' clock is trio's. `drain` returns when a replica
-    that leaves may be stopped.
+    Operations, probes and timers run in `nursery`, and the lifecycles use trio's clock. `drain` waits until a departing
+    replica has finished its requests and may be stopped.
     """
 
     def __init__(
@@ -114,9 +114,9 @@ class TaskDriver:
         return self._lifecycles.get(task_id)
 
     def feed(self, task_id: str, item: Input) -> None:
-        """Feed an input to the task's lifecycle, which is created if there is none, and perform its effects."""
+        """Feed an input to the task's lifecycle, creating it if necessary, and perform the resulting effects."""
         if isinstance(item, Seen) and labels.name_beside(task_id) == HOLDER:
-            # An earlier daemon may have given it to a replica whose spec needs none.
+            # An earlier daemon may have created a network holder (pause container) for a replica whose spec needs none.
             self._replicas.add_holder(labels.replica_of(task_id))
         lifecycle = self._lifecycles.get(task_id)
         if lifecycle is None:
@@ -135,10 +135,10 @@ class TaskDriver:
                 self._replicas.follow(task_id, item)
 
     def run_again(self, task_id: str, desired: Desired) -> None:
-        """Replace the lifecycle of a container that has ended by one that starts the container again."""
+        """Restart an exited container by replacing its lifecycle with a new one."""
         before = self._lifecycles[task_id]
         lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
-        # Nothing is permitted before the lifecycle knows all.
+        # Feed the permissions last, so that the lifecycle does nothing until it knows the whole situation.
         self._feed(lifecycle, Seen(before.container))
         self._feed(lifecycle, desired)
         if self._engine_problem is not None:
@@ -146,7 +146,7 @@ class TaskDriver:
         self._feed(lifecycle, self._permitted)
 
     def feed_known(self, lifecycle: TaskLifecycle, item: Input) -> None:
-        """Feed an input to `lifecycle`, unless it was forgotten in the meantime."""
+        """Feed an input to `lifecycle`, unless it has been discarded in the meantime."""
         if self._lifecycles.get(lifecycle.task_id) is lifecycle:
             self._feed(lifecycle, item)
 
@@ -156,7 +156,7 @@ class TaskDriver:
             self._feed(lifecycle, permitted)
 
     def engine_away(self, reason: str) -> None:
-        """Begin no operations until `engine_back`."""
+        """Record that the engine is unreachable. No new operations start until `engine_back` is called."""
         self._engine_problem = reason
         for lifecycle in self:
             self._feed(lifecycle, EngineAway(reason))
@@ -167,13 +167,13 @@ class TaskDriver:
             self._feed(lifecycle, EngineBack())
 
     def retry_pulls(self) -> None:
-        """Repeat failed pulls at once, because a login to a registry may have changed."""
+        """Retry failed pulls immediately, because registry credentials may have changed."""
         for lifecycle in self:
             if lifecycle.status.state is TaskState.FAILED:
                 self._feed(lifecycle, LoginsChanged())
 
     def listed(self) -> None:
-        """The engine's containers were listed: from now on, a task without a known container has none."""
+        """Record that the engine's containers have been listed, so a task without a known container has none."""
         self._listed = True
 
     def _feed(self, lifecycle: TaskLifecycle, item: Input) -> None:
@@ -276,13 +276,13 @@ class TaskDriver:
             except Exception as error:
                 contain(f"container {lifecycle.task_id}", error)
                 self._awaiting_volume.discard(lifecycle.task_id)
-                # The fault is not the container's, so its restart policy must not give it up.
+                # The error is not the container's fault, so it must not count against the restart policy.
                 answer = Failed(operation.number, explain(error), unready=True)
         del self._scopes[lifecycle.task_id, operation.number]
         self._feed(lifecycle, answer)
 
     async def _take_turn(self, lifecycle: TaskLifecycle, operation: Operation) -> Input | None:
-        """Wait until the operation may be performed, and perform it. None if the task is no longer wanted."""
+        """Wait until the operation is allowed, and perform it. Return None if the task should no longer run."""
         turn = await self._replicas.turn(lifecycle, operation)
         if isinstance(turn, Stop) and self._drain is not None and not lifecycle.wanted:
             with contained(f"container {lifecycle.task_id}"):
@@ -298,7 +298,9 @@ class TaskDriver:
         return await self._operations.perform(turn, lambda progress: self._feed(lifecycle, progress))
 
     async def _run_pre_stop(self, task_id: str, stop: Stop, action: Action) -> Stop:
-        """Run the action, and return the stop with the rest of its time. A failure does not prevent the stop."""
+        """Run the pre-stop hook, and return `stop` with the remaining grace period. A failure does not prevent the
+        stop.
+        """
         assert stop.grace_s is not None
         started_at_s = trio.current_time()
         result = await contain_probe(task_id, self._prober.probes.run(action))
@@ -308,19 +310,19 @@ class TaskDriver:
         return replace(stop, grace_s=max(rest_s, min(stop.grace_s, LEAST_GRACE_S)), pre_stop=None)
 
     async def _await_volumes(self, lifecycle: TaskLifecycle, number: int) -> bool:
-        """Wait until the task may write to its volumes. False if the task is no longer wanted."""
+        """Wait until the task may write to its volumes. Return False if the task should no longer run."""
         self._awaiting_volume.add(lifecycle.task_id)
         while lifecycle.wanted and (other := self._turns.before(lifecycle, self._possible_writers())) is not None:
             wait = AwaitsWriter(labels.replica_of(other.task_id))
             self._feed(lifecycle, Progressed(number, sentence(wait), wait))
-            # A later deploy may allow two wanted tasks to share the volume, which changes neither of them.
+            # Poll, because a later deploy may allow two running tasks to share the volume without changing either task.
             with trio.move_on_after(_RECHECK_WRITERS_S if other.wanted else math.inf):
                 await self._unwanted_changed.wait()
         self._awaiting_volume.discard(lifecycle.task_id)
         return lifecycle.wanted
 
     def _possible_writers(self) -> list[TaskLifecycle]:
-        """The lifecycles whose containers may write to volumes: all but those that wait for others."""
+        """Return the lifecycles whose containers may be writing to volumes: all except those waiting for a volume."""
         return [lifecycle for task_id, lifecycle in self._lifecycles.items() if task_id not in self._awaiting_volume]
 
     async def _retry(self, lifecycle: TaskLifecycle) -> None:

@@ -1,4 +1,7 @@
-"""The effects that a lifecycle returns. Operations are numbered; a task has at most one outstanding."""
+"""The effects that a task's lifecycle (state machine) returns for the driver to perform.
+
+Engine operations are numbered, and a task has at most one in progress.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from runtime.logs.former_container import FormerContainer
 
 
 class EnsureImage(Struct, frozen=True):
-    """Pull the image as `pull_policy` says, with the logins of `namespace`."""
+    """Pull the image according to `pull_policy`, with the registry credentials of `namespace`."""
 
     number: int
     image: str
@@ -28,7 +31,8 @@ class EnsureImage(Struct, frozen=True):
 class Create(Struct, frozen=True):
     """Create the container and its volumes, without starting it.
 
-    `network_of` is the id of the container whose network it shares, and `address` the address there; see `replica`.
+    `network_of` is the id of the container whose network namespace it shares, and `address` is the IP address in that
+    namespace; see `replica`.
     """
 
     number: int
@@ -53,9 +57,10 @@ class Inspect(Struct, frozen=True):
 
 
 class Stop(Struct, frozen=True):
-    """Send the stop signal, and kill after `grace_s`; None is the grace period that the container was created with.
+    """Send the stop signal, and kill the container after `grace_s`.
 
-    `pre_stop` runs before, within the same time.
+    If `grace_s` is None, the grace period that the container was created with applies. The `pre_stop` hook runs first,
+    within the same grace period.
     """
 
     number: int
@@ -68,8 +73,9 @@ class Remove(Struct, frozen=True):
     """Remove the container.
 
     Attributes:
-        failed: the id of its task if the task has failed. The end of its log is then kept at any cost.
-        former: the container of which the log is kept, where that is cheap; None to forget it.
+        failed: the task's id if the task has failed, and otherwise "". The end of a failed task's log is always
+            retained.
+        former: identifies the container so that its log can be retained if that is cheap. None to discard the log.
     """
 
     number: int
@@ -79,21 +85,24 @@ class Remove(Struct, frozen=True):
 
 
 class Cancel(Struct, frozen=True):
-    """Abort operation `number`, and answer with Cancelled."""
+    """Abort operation `number`, and respond with the input `Cancelled`."""
 
     number: int
 
 
 class RetryAt(Struct, frozen=True):
-    """Feed Due at `at_s` of the lifecycle's clock. Timers are never cancelled; a stale one changes nothing."""
+    """Feed the input `Due` at time `at_s` on the lifecycle's clock. Timers are never cancelled; stale ones are
+    harmless.
+    """
 
     at_s: float
 
 
 class StartProbes(Struct, frozen=True):
-    """Check run `restart_count`. Without checks, record only that the task runs.
+    """Start the health checks for the container run identified by `restart_count`.
 
-    `health`, `message` and `findings` are the verdict so far. `service` is as in `Probed`.
+    If there are no checks, only record that the task is running. `health`, `message` and `findings` are the result so
+    far. `service` is as in `Probed`.
     """
 
     restart_count: int
@@ -105,7 +114,10 @@ class StartProbes(Struct, frozen=True):
 
 
 class StartPortCheck(Struct, frozen=True):
-    """Probe the awaited ports in run `restart_count` until they listen. `serves`: the task gets requests already."""
+    """Probe the awaited ports of the container run `restart_count` until they are listening.
+
+    `serves` says whether the task already receives requests.
+    """
 
     restart_count: int
     target: PortTarget
@@ -118,7 +130,7 @@ class StopPortCheck(Struct, frozen=True):
 
 
 class StartListenerCheck(Struct, frozen=True):
-    """Watch where the container listens. `wait` is set while it waits for inferred ports."""
+    """Monitor which ports the container listens on. `wait` is set while the task waits for inferred ports."""
 
     container: ContainerState
     wait: PortWait | None = None
@@ -135,24 +147,27 @@ class StopServiceProbes(Struct, frozen=True):
 
 
 class NoteEnd(Struct, frozen=True):
-    """Record in the health history that a run failed, or failed to start."""
+    """Record in the health history that the container failed, or could not be started."""
 
     message: str
 
 
 class Report(Struct, frozen=True):
-    """`waits_for` says why the container is not started although it is ready."""
+    """Report the task's status to the cluster.
+
+    `waits_for` is set if the container is ready to start, but must wait for another task that writes to its volume.
+    """
 
     status: TaskStatus
     waits_for: AwaitsWriter | None = None
 
 
 class ReportRemoved(Struct, frozen=True):
-    """Tell the cluster that nothing of the task is left on this node."""
+    """Report to the cluster that nothing of the task is left on this node."""
 
 
 class Forget(Struct, frozen=True):
-    """Discard the lifecycle: the task is neither in the cluster's state for this node nor on the engine."""
+    """Discard the lifecycle, because the task is not assigned to this node and has no container."""
 
 
 Operation = EnsureImage | Create | Start | Inspect | Stop | Remove

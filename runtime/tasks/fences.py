@@ -1,4 +1,7 @@
-"""What the agent asks about the fences around replicas whose volumes fail over by themselves."""
+"""The agent's interface to fencing, for replicas whose volumes fail over automatically.
+
+A fence blocks a replica's network traffic when this node's lease on its volumes expires.
+"""
 
 from __future__ import annotations
 
@@ -8,22 +11,25 @@ from consensus.model.app_spec import AppSpec
 
 
 class Fences:
-    """The answers of a node without fences. `runtime.volumes.fence` has the real ones.
+    """The no-op implementation for a node without fencing. The real one is in `runtime.volumes.fence`.
 
-    `task_id` may be that of any container of a replica, and `spec` is the replica's.
+    `task_id` may identify any container of a replica, and `spec` is the replica's spec.
     """
 
     def needs_holder(self, spec: AppSpec) -> bool:
-        """Whether the replica's network must exist before its containers start."""
+        """Return whether the replica's network namespace must exist before its containers start."""
         return False
 
     def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AbstractAsyncContextManager[object]:
-        """Return the context in which a container is started. Entering it raises NetworkNotReady and EngineError."""
+        """Return a context manager to hold while starting a container.
+
+        Entering it may raise `NetworkNotReady` or `EngineError`.
+        """
         return nullcontext()
 
     async def before_stop(self, task_id: str) -> None:
-        """Return when the container may be stopped or removed."""
+        """Wait until the container may be stopped or removed."""
 
     def was_closed(self, task_id: str, since_s: float) -> bool:
-        """Whether the replica's fence may have dropped packets since a time of trio's clock."""
+        """Return whether the replica's fence may have dropped packets since `since_s`, on trio's clock."""
         return False

@@ -1,4 +1,4 @@
-"""Recognizes the containers of tasks that the cluster has forgotten, such as those of a machine that was away. Pure."""
+"""Identifies containers whose tasks the cluster no longer knows, for example after the node was unreachable."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from runtime.logs.former_container import FormerContainer
 
 
 def former_container(task_id: str, container: ContainerState) -> FormerContainer | None:
-    """What the labels say about the container of an unknown task, without its namespace."""
+    """Reconstruct an unknown task from its container's labels, without the namespace. Return None if impossible."""
     app, node_id = container.labels.get(labels.APP), container.labels.get(labels.NODE)
     slot = labels.replica_of(task_id).split(".")[-2:-1]
     if not app or not slot or not slot[0].isdecimal():

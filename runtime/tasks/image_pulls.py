@@ -1,4 +1,7 @@
-"""Shares one pull of an image among all tasks that wait for the image."""
+"""Gets images onto this node, sharing one pull among all tasks that need the same image.
+
+If the registry fails, an image can also come from another node or from a backup.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +34,10 @@ from runtime.tasks.lent_names import LentNames
 
 Listener = Callable[[PullProgress], None]
 REFUSAL_S = 60.0
-"""How long a registry is not asked again with a login that it refused. Tasks try again after fractions of a second at
-first, and registries lock out users after a few wrong passwords."""
+"""How long to avoid retrying credentials that a registry has rejected.
+
+Tasks first retry within fractions of a second, and registries lock users out after a few wrong passwords.
+"""
 _DISK_FULL = "no space left on device"
 _LOOK_UP_AGAIN = "; `stack deploy --pull always` or `app update --image` looks its tag up again"
 _HINTS = {
@@ -40,14 +45,14 @@ _HINTS = {
     "HTTP response to HTTPS": "Podman needs `insecure = true` for {place} in /etc/containers/registries.conf",
     "status: 503": "no node that has it responds; if `hivemind image held` shows it as lost, build or push it again",
 }
-"""What to say where an engine cannot use this node's registry, by the words of its error."""
+"""Hints for when the engine cannot use this node's registry, keyed by a substring of the engine's error."""
 
 
 class ImageRequest(Struct, frozen=True):
-    """An image for a container of `namespace`, whose logins serve to pull it.
+    """A request for an image, to be pulled with the registry credentials of `namespace`.
 
-    `by_user`: whether a user waits for the result. The registry is then asked even if it has just refused.
-    `platform`: see `Engine.ensure_image`.
+    `by_user` says that a user is waiting for the result; the registry is then contacted even if it has just rejected
+    the credentials. For `platform`, see `Engine.ensure_image`.
     """
 
     image: str
@@ -58,7 +63,7 @@ class ImageRequest(Struct, frozen=True):
 
 
 def list_requests(spec: AppSpec) -> list[ImageRequest]:
-    """Return what a replica needs to start."""
+    """Return requests for all images that a replica needs in order to start."""
     images = (spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers))
     return [
         ImageRequest(each, spec.namespace, "never" if spec.pull_policy == "never" else "missing") for each in images
@@ -66,7 +71,7 @@ def list_requests(spec: AppSpec) -> list[ImageRequest]:
 
 
 class ImageKeeper(Protocol):
-    """Decides which images stay on the node; see `runtime.images.cleaner`."""
+    """Decides which images stay on the node and who may use them; see `runtime.images.cleaner`."""
 
     async def note_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None: ...
     def must_ask(self, image: ImageRef, namespace: str, name: str) -> bool: ...
@@ -74,39 +79,40 @@ class ImageKeeper(Protocol):
 
 
 class PullSource(Struct, frozen=True):
-    """Where this node's engine gets an image. `name`: the image's name there, with its digest."""
+    """The source and credentials for pulling an image. `name` is the image's name there, with its digest."""
 
     name: str
     login: RegistryLogin
 
 
 class ImageSource(Protocol):
-    """The images that the cluster itself holds; see `runtime.registry.source`."""
+    """Looks up images in the cluster's own registry; see `runtime.registry.source`."""
 
     def name(self, image: str, namespace: str) -> str | None: ...
     def find(self, image: str, namespace: str) -> PullSource | None: ...
 
 
 class ImageBackups(Protocol):
-    """The images in recovery points; see `runtime.backups.engine_images`."""
+    """Loads images from backups; see `runtime.backups.engine_images`."""
 
     async def load(self, request: ImageRequest, name: str, on_progress: Listener, *, is_present: bool) -> bool | None:
-        """Load the image under `name` unless it `is_present`. Raises ImagePullFailed.
+        """Load the image from a backup under `name`, unless it `is_present`. Raises `ImagePullFailed`.
 
-        Returns whether it is private, or None if the namespace has no backup of it.
+        Returns whether the image is private, or None if the namespace has no backup of it.
         """
 
     def is_restoring(self, namespace: str) -> bool: ...
 
     def advise(self, namespace: str) -> str:
-        """Return how a restore can do without an image; "" if no restore is in the way of a deploy."""
+        """Return advice on how a restore can proceed without an image, or "" if no restore is blocking a deploy."""
 
 
 class _Key(Struct, frozen=True):
-    """What pulls must have in common to be shared.
+    """The key under which concurrent pulls are shared.
 
-    Without the login, a namespace would get images of another one. Requests without a login have their `namespace`,
-    because that decides whether they may use an image that is on the node.
+    It includes the credentials, because a namespace could otherwise obtain another namespace's private images. A
+    request without credentials includes its `namespace` instead, which decides whether it may use an image that is
+    already on the node.
     """
 
     image: str
@@ -131,12 +137,15 @@ class _Pull:
 
 
 class ImagePulls:
-    """Pulls at most `parallel_pulls` images at once. If the caller that pulls is cancelled, the next caller pulls.
+    """Deduplicates image pulls, and runs at most `parallel_pulls` at once.
+
+    If the caller that performs a shared pull is cancelled, the next waiting caller takes over.
 
     Attributes:
-        fetch: gets an image from another node, as `PeerImages.fetch`; None if there is no way.
-        backups: the last source of an image.
-        lent_names: whoever gives the engine the name of an image does so within `lent_names.use`.
+        fetch: gets an image from another node, like `PeerImages.fetch`. None if that is not possible.
+        backups: the source of last resort for an image.
+        lent_names: tracks tags that builds have temporarily reassigned. Pass an image name to the engine only within
+            `lent_names.use`.
     """
 
     def __init__(
@@ -157,7 +166,7 @@ class ImagePulls:
         self._refusals: dict[_Key, _Refusal] = {}
         self._resolved: dict[str, ImageRef] = {}
         self._fetched: set[str] = set()
-        """The names by `tag_for_digest` that stand for their images on this engine."""
+        """The tags from `tag_for_digest` that stand in for digest references on this engine."""
         self.fetch: Callable[[str, str, str], Awaitable[bool]] | None = None
         self.backups: ImageBackups | None = None
         self._loads: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
@@ -165,24 +174,25 @@ class ImagePulls:
         self._limiter = trio.CapacityLimiter(parallel_pulls)
 
     def resolved(self, image: str, namespace: str) -> ImageRef | None:
-        """The latest result of `ensure` for what `image` means in `namespace`."""
+        """Return the latest result of `ensure` for `image`, as resolved in `namespace`."""
         return self._resolved.get(self.name_on_engine(image, namespace))
 
     def name_on_engine(self, image: str, namespace: str) -> str:
-        """The name with which this node's engine creates containers of `image` for `namespace`."""
+        """Return the name under which this node's engine knows `image` for `namespace`."""
         if self._source is not None and (held := self._source.name(image, namespace)):
             image = held
         return tag_for_digest(image) if self._fetched and tag_for_digest(image) in self._fetched else image
 
     @property
     def under_way(self) -> dict[str, PullProgress]:
-        """The progress of the pulls that have begun, by image."""
+        """The progress of the pulls in progress, by image."""
         return {key.image: pull.progress for key, pull in self._pulls.items() if pull.progress is not None}
 
     async def ensure(self, request: ImageRequest, on_progress: Listener, *, restores: bool = True) -> ImageRef:
-        """Make the image available on the engine. Without `restores`, it is never loaded from a backup.
+        """Make the image available on the engine. If `restores` is false, never load it from a backup.
 
-        Raises the errors of `Engine.ensure_image`, and LoginUnavailable. RegistryRefused names the login.
+        Raises `LoginUnavailable` and the errors of `Engine.ensure_image`. A `RegistryRefused` names the credentials
+        that were used.
         """
         source = None if self._source is None else self._source.find(request.image, request.namespace)
         if source is not None:
@@ -207,7 +217,7 @@ class ImagePulls:
     async def _restore(
         self, backups: ImageBackups, request: ImageRequest, notify: Listener, failure: EngineError
     ) -> ImageRef:
-        """Load the image from a backup, after the `failure` of all other sources."""
+        """Load the image from a backup, after all other sources have failed with `failure`."""
         is_pinned = bool(digest_in(request.image))
         if not is_pinned and request.policy == "always" and not backups.is_restoring(request.namespace):
             raise failure
@@ -242,7 +252,7 @@ class ImagePulls:
         return request.policy != "never" and await self.is_in_registry(request.image, request.namespace)
 
     async def is_in_registry(self, image: str, namespace: str) -> bool:
-        """Ask the registry, whatever this node has. Raises EngineError."""
+        """Return whether the registry has the image, ignoring any local copy. Raises `EngineError`."""
         return await self._engine.in_registry(image, login=await self._logins.login_for(image, namespace))
 
     async def _from_registry(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
@@ -261,7 +271,10 @@ class ImagePulls:
         *,
         failure: EngineError | None = None,
     ) -> ImageRef:
-        """`failure`: why the registry cannot be asked."""
+        """Join a matching pull that is in progress, or start a new one.
+
+        `failure`, if set, is the reason why the registry cannot be used.
+        """
         key = _Key(_same_image(request.image), request.policy, platform=request.platform)
         key = replace(key, namespace=request.namespace) if login is None else replace(key, login=login.source)
         refused = None if request.by_user else self._refusals.get(key)
@@ -342,13 +355,13 @@ class ImagePulls:
         return image
 
     def _may_fetch(self, request: ImageRequest, failure: EngineError) -> bool:
-        """Return whether another source could help. A digest names the same image everywhere, unlike a tag."""
+        """Return whether another node could supply the image. That requires a digest, since tags can differ by node."""
         return self.fetch is not None and bool(digest_in(request.image)) and _may_replace(request, failure)
 
     async def _fetch(
         self, request: ImageRequest, login: RegistryLogin | None, notify: Listener, failure: EngineError
     ) -> ImageRef:
-        """Take the image from this node or another, after the `failure` of its registry. Raises that if none has it."""
+        """Get the image from this node or a peer after the registry failed. Re-raise `failure` if no node has it."""
         name = tag_for_digest(request.image)
         with suppress(ImageNotFound):
             image = await self._pull(replace(request, policy="never"), None, notify)
@@ -390,7 +403,7 @@ class ImagePulls:
         return image
 
     async def _pull_into_room(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
-        """Pull, and if the disk is full, once more after unused images were removed."""
+        """Pull the image. If the disk is full, remove unused images and try once more."""
         await self.lent_names.take_back(request.image)
         with self.lent_names.use(request.image, pulls=request.policy == "always") as image:
             ensure = partial(
@@ -410,12 +423,12 @@ class ImagePulls:
 
 
 def _may_replace(request: ImageRequest, failure: EngineError) -> bool:
-    """Return whether the request can do without its registry, and has not failed because of this node."""
+    """Return whether another source may replace the registry, and the failure was not caused by this node."""
     is_local = isinstance(failure, EngineUnavailable | ForeignImage) or _DISK_FULL in str(failure)
     return not (is_local or request.by_user or request.platform)
 
 
 def _same_image(image: str) -> str:
-    """The same text for all names of one image: its repository with the digest, if that is known."""
+    """Return a canonical name for the image: its repository and digest, if the digest is known."""
     digest = digest_in(image)
     return pinned(repository(image), digest) if digest else image

@@ -1,4 +1,4 @@
-"""The inputs of a task's lifecycle."""
+"""The input events of a task's lifecycle, the state machine that manages the task's container."""
 
 from __future__ import annotations
 
@@ -18,12 +18,16 @@ from runtime.health.inferred_ports import Listening
 
 
 class Desired(Struct, frozen=True):
-    """The cluster's state assigns the task to this node, to run or to be removed.
+    """The cluster state assigns the task to this node, either to run or to be removed.
 
-    `service_checks` are the health checks of the services of the task's app; "" is its own service. `is_observed` and
-    `awaited_ports` are as `is_enabled` and `awaited` of `Observations`. `has_mirrors`: other nodes have copies of the
-    task's volumes, and may have taken them over. `reports_listening`: the cluster needs `TaskStatus.listens`.
-    `must_complete`: another app waits for the task's end. `expected_ports` are `Observations.expected`.
+    Attributes:
+        service_checks: the health checks of the app's services, by service name. "" is the app's own service.
+        is_observed: the same as `Observations.is_enabled`.
+        awaited_ports: the same as `Observations.awaited`.
+        has_mirrors: whether other nodes have copies of the task's volumes, and may have taken them over.
+        reports_listening: whether the cluster needs `TaskStatus.listens`.
+        must_complete: whether another app waits for the task to finish.
+        expected_ports: the same as `Observations.expected`.
     """
 
     task: Task
@@ -38,7 +42,7 @@ class Desired(Struct, frozen=True):
 
 
 class Unassigned(Struct, frozen=True):
-    """The cluster's state does not, or no longer, assign the task to this node."""
+    """The cluster state does not assign the task to this node, or no longer does."""
 
 
 class Permitted(Struct, frozen=True):
@@ -49,48 +53,48 @@ class Permitted(Struct, frozen=True):
 
 
 class EngineAway(Struct, frozen=True):
-    """The engine does not answer, for `reason`. Its containers may still run."""
+    """The container engine is unreachable, for `reason`. Its containers may still be running."""
 
     reason: str
 
 
 class EngineBack(Struct, frozen=True):
-    """The engine answers again."""
+    """The container engine is reachable again."""
 
 
 class LoginsChanged(Struct, frozen=True):
-    """A login to a registry has changed, so a pull that failed may succeed now."""
+    """Registry credentials have changed, so a failed pull may now succeed."""
 
 
 class TransferChanged(Struct, frozen=True):
-    """The transfer of the replica's files into new volumes has changed, so a removal may succeed now."""
+    """The copying of the replica's files into new volumes has changed state, so a removal may now succeed."""
 
 
 class Fenced(Struct, frozen=True):
-    """Whether the kernel drops the replica's packets, because a lease on its volumes has ended."""
+    """The replica's fence has opened or closed. It is closed, and drops packets, while a volume lease is expired."""
 
     is_closed: bool
 
 
 class ProcessExited(Struct, frozen=True):
-    """The container's process has exited while the engine does not answer."""
+    """The container's process has exited while the engine is unreachable."""
 
 
 class Seen(Struct, frozen=True):
-    """The task's container as the engine lists it; None if there is none."""
+    """The task's container as listed by the engine, or None if there is none."""
 
     container: ContainerState | None
 
 
 class ContainerEvent(Struct, frozen=True):
-    """An event of the engine about the container `engine_id`."""
+    """An engine event about the container `engine_id`."""
 
     engine_id: str
     action: str
 
 
 class Succeeded(Struct, frozen=True):
-    """The outstanding operation succeeded.
+    """The operation in progress succeeded.
 
     `container` is the container's state after Create, Start and Inspect. `image_id` is the result of EnsureImage.
     """
@@ -101,15 +105,16 @@ class Succeeded(Struct, frozen=True):
 
 
 class Failed(Struct, frozen=True):
-    """The outstanding operation failed; `message` is the engine's.
+    """The operation in progress failed. `message` comes from the engine.
 
     Attributes:
-        not_now: the task is not at fault: the engine did not answer, or a volume is being restored.
-        unready: the node lacks something that the container needs. The operation is repeated, whatever the restart
-            policy is: nothing has run yet.
+        not_now: the failure is temporary and not the task's fault: the engine did not respond, or a volume is being
+            restored.
+        unready: the node lacks something that the container needs. Nothing has run yet, so the operation is retried
+            regardless of the restart policy.
         container_gone: the container does not exist.
-        image_architecture: set if this machine cannot run the image's architecture.
-        final: a retry cannot succeed, whatever the restart policy.
+        image_architecture: the image's architecture, set only if this machine cannot run it.
+        final: a retry cannot succeed, regardless of the restart policy.
     """
 
     number: int
@@ -123,13 +128,13 @@ class Failed(Struct, frozen=True):
 
 
 class Cancelled(Struct, frozen=True):
-    """The outstanding operation was aborted, as Cancel asked."""
+    """The operation in progress was aborted in response to the `Cancel` effect."""
 
     number: int
 
 
 class Progressed(Struct, frozen=True):
-    """The progress of the outstanding pull, or the reason why the outstanding start waits, also as `waits_for`."""
+    """A progress update for a pull, or the reason why a start is waiting, which `waits_for` also gives as data."""
 
     number: int
     message: str
@@ -138,9 +143,9 @@ class Progressed(Struct, frozen=True):
 
 
 class Probed(Struct, frozen=True):
-    """The verdict on run `restart_count` changed. `message` and `findings` are about the failed check.
+    """The health of the container run `restart_count` changed. `message` and `findings` describe a failed check.
 
-    `service` is set if the verdict is that of a service's check; "" is the app's own service.
+    `service` is set if the result comes from a service's health check. "" is the app's own service.
     """
 
     restart_count: int
@@ -151,7 +156,7 @@ class Probed(Struct, frozen=True):
 
 
 class PortsProbed(Struct, frozen=True):
-    """The verdict on the awaited ports in run `restart_count` changed."""
+    """The result of probing the awaited ports of the container run `restart_count` changed."""
 
     restart_count: int
     health: Health
@@ -160,13 +165,13 @@ class PortsProbed(Struct, frozen=True):
 
 
 class ListenersChecked(Struct, frozen=True):
-    """Where the container listens."""
+    """A check has determined which ports the container listens on."""
 
     result: Listening
 
 
 class Due(Struct, frozen=True):
-    """The time of a RetryAt has come."""
+    """A timer set by the `RetryAt` effect has fired."""
 
 
 Input = (

@@ -1,10 +1,12 @@
-"""Keeps containers from getting the image of a build that has borrowed their image's name.
+"""Tracks image tags that a build has temporarily reassigned, so that containers do not get the wrong image.
 
-The engine's builder finds a base image only under the name that the Dockerfile has. So during a build, a name such as
-``nginx:1`` may lead to an image that the cluster holds for one namespace. The engine has one set of names for all.
+The engine's builder finds a base image only under the name in the Dockerfile, and all namespaces share the engine's
+tags. During a build, a tag such as ``nginx:1`` may therefore point to one namespace's image from the cluster's
+registry.
 
-A loan is on disk before the engine gets the name, and until the name is back. So a name stays guarded if the daemon is
-killed during the build or the engine fails at its end, and is taken back before anything pulls or builds with it.
+Invariant: a reassignment is on disk from before the tag changes until it is restored. If the daemon is killed during
+the build, or the engine fails at its end, the tag thus stays protected, and is restored before any pull or build uses
+it.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ RETRY_S = 5.0
 
 
 class ImageNames(Protocol):
-    """The names of an engine's images. All methods raise EngineError, and ImageNotFound for an unknown image."""
+    """The engine's operations on image tags. They raise `EngineError`, or `ImageNotFound` for an unknown image."""
 
     async def image_id(self, name: str) -> str: ...
     async def tag(self, image: str, names: Sequence[str]) -> None: ...
@@ -40,25 +42,28 @@ class ImageNames(Protocol):
 
 
 class _Loan(Struct, frozen=True):
-    """The ids of the images that a name has during the build and otherwise. `usual_id`: None if it has none."""
+    """A temporarily reassigned tag: the image ids that it points to during the build and normally.
+
+    `usual_id` is None if the tag does not normally exist.
+    """
 
     lent_id: str
     usual_id: str | None
 
 
 class LentNames:
-    """The names that builds have borrowed, and the engine calls that use a name. One build at a time.
+    """Reassigns tags for one build at a time, and coordinates that with other engine calls that use the tags.
 
     Args:
         engine: None if this node builds no images.
-        folder: where the loans are stored; without it, they are forgotten with this object.
+        folder: where the reassignments are stored. Without it, they are kept only in memory.
     """
 
     def __init__(self, engine: ImageNames | None = None, folder: Path | None = None) -> None:
         self._engine = engine
         self._path = None if engine is None or folder is None else folder / FILE
         self._loans = self._load()
-        # The names of the running build. Loans of other names are overdue.
+        # The tags that the running build uses. Any other reassigned tag is overdue for restoration.
         self._borrowed: frozenset[str] = frozenset()
         self._changing = trio.Lock()
         self._users: Counter[str] = Counter()
@@ -66,10 +71,12 @@ class LentNames:
 
     @contextmanager
     def use(self, image: str, *, pulls: bool = False) -> Iterator[str]:
-        """Yields what to give the engine for `image` within the block: the name, or the id of its usual image.
+        """Yield the reference to pass to the engine for `image`, valid within the block.
+
+        This is the name itself or, while a build has reassigned the tag, the id of its normal image.
 
         Raises:
-            EngineBusy: the name is lent, and it had no image before, or the caller `pulls` a new one.
+            EngineBusy: the tag is reassigned, and either it had no image before or the caller `pulls` a new one.
         """
         name = _name(image)
         if name in self._loans or name in self._borrowed:
@@ -88,10 +95,10 @@ class LentNames:
 
     @asynccontextmanager
     async def lend(self, images: Mapping[str, str]) -> AsyncIterator[None]:
-        """Give `images`, ids by names in the form of `tagged`, these names until the end of the block.
+        """Point each tag in `images` at its image id until the end of the block. Raises `EngineError`.
 
-        Takes back all overdue names first, so a build without `images` needs this, too. Waits for the calls that use
-        the names. Raises EngineError.
+        The tags must be in the form that `tagged` returns. This first restores all overdue tags, so a build needs it
+        even if `images` is empty. It also waits for the engine calls that are using the tags.
         """
         await self.take_back()
         while any(self._users[name] for name in images):
@@ -107,7 +114,7 @@ class LentNames:
                 await self.take_back()
 
     async def take_back(self, image: str | None = None) -> None:
-        """Return overdue names to their usual images: that of `image`, or all. Raises EngineError."""
+        """Restore the overdue tag of `image`, or all overdue tags, to their normal images. Raises `EngineError`."""
         for name in list(self._loans) if image is None else [_name(image)]:
             if self._is_overdue(name):
                 async with self._changing:
@@ -116,7 +123,7 @@ class LentNames:
                         await self._store({other: loan for other, loan in self._loans.items() if other != name})
 
     async def run(self) -> None:
-        """Take back overdue names until cancelled, also those that nothing asks for."""
+        """Periodically restore overdue tags, including those that nothing is using. Runs until cancelled."""
         while True:
             try:
                 await self.take_back()
@@ -140,7 +147,11 @@ class LentNames:
             await self._names.tag(image_id, [name])
 
     async def _restore(self, name: str, loan: _Loan) -> None:
-        """A name with another image than the lent one is back already, or a person has given it anew."""
+        """Point the tag back at its normal image, or remove it if there is none.
+
+        A tag that no longer points to the build's image is left alone: it is already restored, or a user has reassigned
+        it.
+        """
         if loan.lent_id == loan.usual_id or await self._find_id(name) != loan.lent_id:
             return
         if loan.usual_id is not None and await self._find_id(loan.usual_id) is not None:
@@ -160,12 +171,16 @@ class LentNames:
         except FileNotFoundError:
             return {}
         except (OSError, msgspec.MsgspecError) as error:
-            # Nothing tells which names to refuse, and refusing all would stop every container of the node.
+            # It is unknown which tags to block, and blocking all of them would stop every container on the node.
             log.error("lent_names_not_read", path=str(self._path), reason=str(error))
             return {}
 
     async def _store(self, loans: dict[str, _Loan]) -> None:
-        """Raises EngineError if the disk does not take a new loan. An ended one that stays there does no harm."""
+        """Write the reassignments to disk.
+
+        Raises `EngineError` only if a new reassignment cannot be written. A finished one that remains on disk is
+        harmless.
+        """
         if self._path is not None:
             try:
                 await trio.to_thread.run_sync(durable.write, self._path, msgspec.json.encode(loans))
@@ -177,5 +192,5 @@ class LentNames:
 
 
 def _name(image: str) -> str:
-    """The name by which the engine finds `image`; "" if it finds it by its digest."""
+    """Return the tag by which the engine finds `image`, or "" if `image` has a digest."""
     return "" if digest_in(image) else tagged(image)

@@ -1,8 +1,9 @@
-"""Decides the next step for one task on this node, from the cluster's desired state and the engine's container. Pure.
+"""The state machine that reconciles one task's container with the cluster's desired state. Does no I/O.
 
-The lifecycle is level-triggered: each input updates its knowledge, and the next step follows from that knowledge alone.
-A lost or repeated event does no harm. At most one operation is outstanding. Within a run, the task's state never goes
-back; an earlier state begins a new run with a higher `restart_count`. So `TaskStatus.follows` holds for each report.
+It is level-triggered: each input updates what the lifecycle knows, and the next step follows from that knowledge alone,
+so a lost or repeated event is harmless. At most one engine operation is in progress. Within one run of the container,
+the task's state only moves forward; returning to an earlier state starts a new run with a higher `restart_count`. Every
+report therefore satisfies `TaskStatus.follows`.
 """
 
 from __future__ import annotations
@@ -72,12 +73,12 @@ _ALIVE = ("running", "paused", "restarting")
 
 
 class TaskLifecycle:
-    """The state of one task. Only `handle` changes it.
+    """The state machine of one task. Only `handle` changes its state.
 
     Attributes:
-        status: the newest status of the task.
-        container: the last known state of the container; None if there is none.
-        operations: the number of operations begun so far; also the number of the latest one.
+        status: the task's latest status.
+        container: the last known state of the container, or None if there is no container.
+        operations: the number of operations started so far, which is also the latest operation's number.
     """
 
     def __init__(self, task_id: str) -> None:
@@ -86,10 +87,10 @@ class TaskLifecycle:
         self.container: ContainerState | None = None
         self.operations = 0
         self._reported = self.status
-        # Why the outstanding start waits. Another message in `status` means that the wait is over.
+        # Why the pending start is waiting. A different message in `status` means that the wait is over.
         self._awaited: Progressed | None = None
         self._task: Task | None = None
-        # The same, also after the cluster has forgotten the task.
+        # Like `_task`, but kept after the cluster has dropped the task.
         self._last_task: Task | None = None
         self._spec: AppSpec | None = None
         self._service_checks: Mapping[str, ServiceCheck] = {}
@@ -97,17 +98,18 @@ class TaskLifecycle:
         self._must_complete = False
         self._restarts: Restarts | None = None
         self._permitted = Permitted(start=False, remove=False)
-        # Whether the engine's containers were listed, so that `container` None means that there is none.
+        # Whether the engine's containers have been listed. Only then does `container` being None mean that there is
+        # none.
         self._listed = False
         # Whether `container` is outdated, and must be inspected before the next decision.
         self._stale = False
         self._engine_away = False
-        # Whether the image was pulled, and no container failed to be created from it since.
+        # Whether the image was pulled, and creating a container from it has not failed since.
         self._image_ready = False
         self._operation: Operation | None = None
         self._cancelling = False
         self._probes = Probing()
-        # The checks of `container` by `_spec`, for both of which they were derived last.
+        # The cached checks, with the container state and spec that they were derived from.
         self._checks: tuple[ContainerState, AppSpec, Checks | None] | None = None
         # The results of the container's checks, and the messages of its services' checks.
         self._verdict = Verdict(Health.UNKNOWN)
@@ -115,14 +117,14 @@ class TaskLifecycle:
         self._observations = Observations()
         self._grace = RestartGrace()
         self._removed_reported = False
-        # Whether the task had failed, or did not serve, when it was removed. The end of its log is then kept.
+        # Whether the task had failed or was not serving when it was removed. If so, the end of its log is retained.
         self._has_failed = False
         self._pauses = Pauses()
         self._effects: list[Effect] = []
 
     @property
     def idle(self) -> bool:
-        """Whether no operation is outstanding. Only then is a listing of the containers up to date for this task."""
+        """Whether no operation is in progress. Only then is a container listing reliable for this task."""
         return self._operation is None
 
     @property
@@ -133,19 +135,19 @@ class TaskLifecycle:
     def _may_start(self) -> bool:
         """Whether the container may be started.
 
-        Without a leader, starts are permitted but removals are not. A task that must not run twice then waits, because
-        the cluster may have moved it to another node.
+        Without a leader, starts are permitted but removals are not. A task that must never run twice at once waits in
+        that case, because the cluster may have moved it to another node.
         """
         once = self._runs_once or self._has_mirrors or (self._spec is not None and self._spec.keep_lost)
         return self._permitted.start and (self._permitted.remove or not once)
 
     @property
     def _runs_once(self) -> bool:
-        """Whether the task is an attempt of a job's run, which is never restarted."""
+        """Whether the task belongs to a job run, and so is never restarted."""
         return self._task is not None and bool(self._task.run)
 
     def handle(self, item: Input, now_s: float) -> list[Effect]:
-        """Apply one input, and return the effects to perform, in order. `now_s` is the time of any monotonic clock."""
+        """Apply one input, and return the effects to perform, in order. `now_s` may come from any monotonic clock."""
         self._effects = []
         self._apply(item, now_s)
         self._advance(now_s)
@@ -156,9 +158,10 @@ class TaskLifecycle:
         return self._effects
 
     def salvage(self, message: str) -> list[Effect]:
-        """Return the effects of a `handle` that raised, and a report with `message`.
+        """After `handle` has raised, return the effects that it had produced, plus a status report with `message`.
 
-        The effects must be performed: the lifecycle waits for the answer to an operation that it has begun.
+        The caller must perform these effects, because the lifecycle waits for the result of any operation that it has
+        started.
         """
         effects, self._effects = self._effects, []
         self._explain(message)
@@ -232,16 +235,16 @@ class TaskLifecycle:
 
     def _assign(self, desired: Desired) -> None:
         task = desired.task
-        # Start from the status that an earlier run of the daemon reported; the engine shows what changed since. That
-        # status can arrive late: the replica replays old statuses until it has caught up, and a report that was in
-        # flight when the daemon ended is applied after its restart.
+        # Start from the status that an earlier daemon reported; the engine shows what has changed since. That status
+        # can arrive late: the local state replays old statuses until it has caught up, and a report that was in flight
+        # when the daemon stopped is applied after its restart.
         if self._task is None or not self._permitted.start or not self.status.follows(task.status):
             self.status = self._reported = task.status
             self._verdict = self._observations.adopt(task.status)
         if self._task is not None and self._task.desired_state is not task.desired_state:
             self._pauses.until_s = 0.0
             if task.wanted:
-                # A rollback has taken back the replica whose files were being transferred.
+                # A rollback has reinstated the replica whose files were being transferred.
                 self._pauses, self._has_failed, self._removed_reported = Pauses(), False, False
         if not (task.wanted or task.run):
             self._has_failed = self._has_failed or task.failing or task_status.does_not_serve(task.status)
@@ -268,11 +271,11 @@ class TaskLifecycle:
             self._verdict = self._grace.annotate(self._verdict, spec, self.container)
         self._update(health=self._combine(now_s).health)
         if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
-            # The container can still answer requests, so the replica first leaves the endpoints.
+            # The container can still serve requests, so first let the replica leave its service's endpoints.
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + spec.drain_timeout_s)))
 
     def _combine(self, now_s: float) -> Verdict:
-        """Return the verdict of the running container's checks together with the other observations."""
+        """Return the running container's health, combining its checks with the other observations."""
         if self._checks is None:
             return self._verdict
         container, _, checks = self._checks
@@ -285,7 +288,7 @@ class TaskLifecycle:
         if event.action == "destroy" and self._operation is None:
             self.container = None
         elif event.action == "start":
-            # The start is news only if the container is not known to run and the lifecycle did not start it.
+            # The event matters only if the container is not known to be running and this lifecycle did not start it.
             self._stale = self._stale or (self._operation is None and known.status not in _ALIVE)
         elif event.action in ("die", "destroy", "pause", "unpause"):
             self._stale = True
@@ -326,7 +329,7 @@ class TaskLifecycle:
             self._schedule_restart(now_s, failed=True)
 
     def _schedule_restart(self, now_s: float, *, failed: bool, ran_s: float = 0.0) -> None:
-        """After the end of a run, schedule the restart, or mark the status as final."""
+        """After the container has ended, schedule its restart, or mark the status as final."""
         assert self._restarts is not None
         reason = self._restarts.final_message(failed=failed, restart_count=self.status.restart_count, now_s=now_s)
         if reason is None:
@@ -355,7 +358,7 @@ class TaskLifecycle:
 
     def _advance_wanted(self, now_s: float) -> None:
         container, state = self.container, self.status.state
-        # A replica that has not caught up can contain old tasks, whose containers were removed with their apps.
+        # A local state that has not caught up can contain old tasks, whose containers were removed with their apps.
         if (self._runs_once and state.terminal) or (container is None and not self._permitted.start):
             return
         if container is not None and container.status in _ALIVE:
@@ -378,10 +381,10 @@ class TaskLifecycle:
 
     @property
     def _resumes(self) -> bool:
-        """Whether a container that stopped with its engine or machine continues its run. Otherwise its run has ended.
+        """Whether a container that stopped with its engine or machine is started again as part of the same run.
 
-        The restart policy is about programs that end by themselves. Whatever it says, a replica would be replaced if
-        its node stayed away, so it also comes back with its node.
+        The restart policy covers only programs that exit on their own. Regardless of the policy, a replica would be
+        replaced if its node stayed down, so it is also restarted when its node comes back.
         """
         return self._task is not None and not self._runs_once
 
@@ -400,7 +403,10 @@ class TaskLifecycle:
 
     @property
     def _is_migration(self) -> bool:
-        """Whether only the exit code counts. A migration often inherits the health check of its image's server."""
+        """Whether the task is a one-off, such as a migration, for which only the exit code counts.
+
+        Its health check is ignored, because a migration often inherits the check that its image defines for the server.
+        """
         return self._must_complete and self._spec is not None and is_docker_style(self._spec)
 
     @property
@@ -512,17 +518,21 @@ class TaskLifecycle:
 
     @property
     def _former(self) -> FormerContainer | None:
-        """If the cluster has forgotten the task before this daemon began, the container's labels say the rest."""
+        """The task metadata under which the container's log is retained after removal.
+
+        If the cluster dropped the task before this daemon started, the metadata comes from the container's labels.
+        """
         if self._last_task is not None and self._spec is not None:
             task = replace(self._last_task, id=self.task_id, status=self.status)
             return FormerContainer(task=task, namespace=self._spec.namespace)
         return None if self.container is None else former_container(self.task_id, self.container)
 
     def _drained(self, now_s: float) -> bool:
-        """Return whether the drain timeout is over since the task left its service's endpoints.
+        """Return whether the drain timeout has passed since the task left its service's endpoints.
 
-        Until then the container runs on, so that requests in flight can complete. That also holds for a task that the
-        cluster has given up while this daemon hung: this node's proxy and rules have gone on sending it requests.
+        Until then the container keeps running, so that requests in flight can complete. This also applies to a task
+        that the cluster dropped while this daemon was hung, because this node's proxy and firewall rules kept sending
+        it requests.
         """
         # Some services may send requests although the check of another one fails.
         serves = self.status.serves or (self.status.health.serves and isinstance(self.status.service_health, dict))
@@ -543,7 +553,7 @@ class TaskLifecycle:
         self._effects.append(operation)
 
     def _stop(self, container: ContainerState) -> None:
-        # A check that passes now must not bring back requests.
+        # Stop the probes first, so that a passing check cannot bring traffic back.
         self._stop_probes()
         grace_s = pre_stop = None
         if self._spec is not None:

@@ -1,4 +1,4 @@
-"""Derives a running container's health from its checks and from what the node sees without any. Pure."""
+"""Combines a container's health checks with passive observations, such as closed ports and crash loops."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from runtime.tasks.effects import Effect, RetryAt, StartListenerCheck, StartPort
 from runtime.tasks.restarts import STEADY_AFTER_S
 
 _LOOPS_FROM = 2
-"""The number of restarts from which a crash is part of a loop."""
+"""The restart count at which crashes start to count as a crash loop."""
 _LONGEST_CRASH_S = 60.0
-"""A container that fails after a longer run does not keep crashing."""
+"""A failure after a longer run than this does not count towards a crash loop."""
 FENCED = Verdict(
     Health.DEGRADED,
     "fenced: its traffic is paused until the leader renews the lease on its volumes",
@@ -30,14 +30,14 @@ FENCED = Verdict(
 
 
 class Observations:
-    """Whether the awaited ports of one task listen, and whether its container keeps crashing.
+    """Tracks whether one task listens on its required ports, and whether its container is in a crash loop.
 
     Attributes:
-        is_enabled: whether the cluster's feature level allows these findings, and the health `none`.
-        awaited: the ports that the cluster's state names.
-        is_fenced: whether the kernel drops the replica's packets, because a lease on its volumes has ended.
+        is_enabled: whether the cluster's feature level supports these findings and the health value `none`.
+        awaited: the ports that the container must listen on, according to the cluster state.
+        is_fenced: whether the kernel drops the replica's packets, because a lease on its volumes has expired.
         reports_listening: whether the cluster needs to know if the container listens on any port.
-        expected: what is known about its other ports; None unless the cluster needs `TaskStatus.ports`.
+        expected: what is known about the container's other ports. None unless the cluster needs `TaskStatus.ports`.
     """
 
     def __init__(self) -> None:
@@ -46,29 +46,29 @@ class Observations:
         self.is_fenced = False
         self.reports_listening = False
         self.expected: ExpectedPorts | None = None
-        # Whether the running check of the listeners reports their ports; None if there is no check.
+        # Whether the running listener check reports port numbers. None if no such check is running.
         self._checks_listeners: bool | None = None
-        # Whether this run is past its wait for inferred ports, and the verdict during that wait.
+        # Whether this run has finished waiting for its inferred ports, and the health to report during that wait.
         self._has_waited = False
         self._inferred: Verdict | None = None
-        # Whether a run has ended cleanly during that wait, like a worker with a time limit.
+        # Whether a run exited cleanly during that wait, like a worker with a time limit.
         self._needs_no_port = False
-        # None until the first result in this run.
+        # The result of the port probes. None until the first result in this run.
         self._ports: Verdict | None = None
         self._probed: PortTarget | None = None
-        # Why the last run ended and its length in seconds, if it was a crash.
+        # The exit reason and duration in seconds of the last run, if it crashed.
         self._crash: tuple[str, float] | None = None
         self._loop_message = ""
         self._loops_until_s = 0.0
 
     def adopt(self, status: TaskStatus) -> Verdict:
-        """Continue from a status that an earlier daemon reported. Returns the verdict of the checks in it."""
+        """Resume from a status that an earlier daemon reported. Return the health check result that it implies."""
         runs = status.state is TaskState.RUNNING
         is_closed = runs and status.find(*ABOUT_PORTS) is not None
         reported = Verdict(status.health, status.message, status.list_findings())
         ports = reported if is_closed else LISTENS if status.health.serves else None
         if ports != self._ports:
-            # The probes begin again, because they may have ended with another verdict.
+            # Restart the probes, because they may have finished with a different result.
             self._ports, self._probed = ports, None
         if runs and status.health.serves:
             self._has_waited, self._inferred = True, None
@@ -85,7 +85,11 @@ class Observations:
             self._needs_no_port, self._inferred = True, None
 
     def note_start(self, restart_count: int, now_s: float) -> list[Effect]:
-        """Begin a run. In a crash loop it is doubted until it has lasted twice as long as the one before."""
+        """Record that the container has started a new run.
+
+        In a crash loop, the container counts as degraded until it has run twice as long as last time, and for at least
+        `STEADY_AFTER_S`.
+        """
         crash, self._crash, self._loops_until_s = self._crash, None, 0.0
         self._ports = self._probed = None
         self._checks_listeners, self._has_waited, self._inferred = None, False, None
@@ -103,7 +107,9 @@ class Observations:
         self._probed, self._checks_listeners = None, None
 
     def note_listeners(self, status: TaskStatus, result: Listening) -> TaskStatus:
-        """Return `status` with the result. A replica that has listened once stays a server."""
+        """Return `status` updated with a listener check's result. A replica that has ever listened counts as a
+        server.
+        """
         self._inferred = None if self._has_waited else result.waiting
         self._has_waited = self._inferred is None
         self._needs_no_port &= not result.ports
@@ -118,7 +124,10 @@ class Observations:
     def follow_listeners(
         self, status: TaskStatus, spec: AppSpec, checks: Checks | None, container: ContainerState
     ) -> list[Effect]:
-        """Watch where each run listens, if the cluster needs to know, and begin its wait for inferred ports."""
+        """Return the effects that start monitoring this run's listening ports, if the cluster needs them.
+
+        Also starts the run's wait for its inferred ports.
+        """
         expected, wait = self.expected, None
         reports_ports = expected is not None
         if self._checks_listeners == reports_ports:
@@ -138,7 +147,7 @@ class Observations:
         return [StartListenerCheck(container, wait)]
 
     def follow(self, own: Verdict, checks: Checks | None, container: ContainerState, run: int) -> list[Effect]:
-        """Probe the awaited ports from the time at which the container's checks let it serve."""
+        """Return the effects that start or stop probing the required ports. Probing starts once the checks pass."""
         target = self._find_target(checks, container)
         if target == self._probed or (target is not None and not own.health.serves):
             return []
@@ -150,17 +159,17 @@ class Observations:
         return [StopPortCheck() if target is None else StartPortCheck(run, target, container, serves)]
 
     def combine(self, own: Verdict, checks: Checks | None, container: ContainerState, now_s: float) -> Verdict:
-        """Return the verdict for the cluster. `own` is that of the container's checks."""
+        """Return the health to report to the cluster. `own` is the result of the container's own checks."""
         if not self.is_enabled or not own.health.serves:
             return own
         ports = self._judge_ports(self._find_target(checks, container))
         if self._inferred is not None and ports.health.serves:
             ports = self._inferred
         if self.is_fenced and ports.health.serves:
-            # It stays among the endpoints, so that its clients only wait if the lease is late.
+            # The replica stays among the endpoints, so that a late lease renewal only delays its clients.
             return FENCED
         if now_s < self._loops_until_s and ports.health is not Health.UNREADY:
-            # While it waits for a port, the status must say so, for a daemon that adopts the container.
+            # A wait for a port takes precedence, because a daemon that adopts the container must see it in the status.
             looping = Verdict(Health.DEGRADED, self._loop_message, (TaskFinding(FindingKind.CRASH_LOOP),))
             return looping if ports.health.serves else ports
         if ports != LISTENS:
@@ -173,7 +182,10 @@ class Observations:
         return self._ports or (await_first_probe(target.ports) if target.ports.holds_traffic else LISTENS)
 
     def _find_target(self, checks: Checks | None, container: ContainerState) -> PortTarget | None:
-        """A check decides instead of the published ports. It says nothing about the port of a route."""
+        """Return the ports to probe, or None.
+
+        A health check replaces the probing of published ports, but not the probing of a route's port.
+        """
         awaited = self.awaited
         if awaited is None or container.address is None or (_has_check(checks) and not awaited.is_routed):
             return None
@@ -181,10 +193,10 @@ class Observations:
 
 
 def _has_check(checks: Checks | None) -> bool:
-    """Return whether a check decides when the container is ready."""
+    """Return whether a health, readiness or startup check decides when the container is ready."""
     return _is_checked(checks) or (checks is not None and checks.startup is not None)
 
 
 def _is_checked(checks: Checks | None) -> bool:
-    """Return whether a check runs for as long as the container does."""
+    """Return whether the container has a health or readiness check, which run for its whole lifetime."""
     return checks is not None and (checks.health is not None or checks.readiness is not None)

@@ -1,4 +1,4 @@
-"""Performs the operations of tasks' lifecycles on the engine, a bounded number in parallel."""
+"""Executes task operations (pull, create, start, stop, remove) on the container engine, with bounded concurrency."""
 
 from __future__ import annotations
 
@@ -49,21 +49,23 @@ _MEBIBYTE = 1024 * 1024
 
 
 class Operations:
-    """`perform` returns the lifecycle's next input; an error of the engine becomes `Failed`.
+    """Executes the operations that task lifecycles request.
+
+    `perform` returns the lifecycle's next input. An engine error becomes a `Failed` input.
 
     Args:
         now_s: the wall clock.
         container: returns the last known state of a task's container.
         attach: returns the network for a new container.
-        admit: is asked before each start whether the node isolates the task as it must.
-        doubt: called when the engine did not answer.
-        facts: decide which image architectures this machine can run; without them, all images are tried.
+        admit: called before each start, to check that the node has set up the task's network isolation.
+        doubt: called when the engine does not respond.
+        facts: determine which image architectures this machine can run. Without them, every image is tried.
         kept_logs: receives the logs of containers before they are removed.
-        data: delivers secrets and configs; without it, containers that mount any are refused.
-        images: pulls images; by default without logins.
-        find_holding: returns the devices that a task has got on this node.
-        find_hostname: returns the hostname that a task takes over from its predecessors.
-        fences: are put around the replicas whose volumes fail over by themselves.
+        data: delivers secrets and configs. Without it, containers that mount any are rejected.
+        images: pulls images. The default uses no registry credentials.
+        find_holding: returns the devices allocated to a task on this node.
+        find_hostname: returns the hostname that a task inherits from its predecessors.
+        fences: fences the replicas whose volumes fail over automatically.
     """
 
     def __init__(
@@ -128,14 +130,14 @@ class Operations:
                 await self._admit(labels.replica_of(operation.task_id))
                 operation = replace(operation, spec=self._as_created(operation))
             elif isinstance(operation, Remove) and operation.former is not None:
-                # Outside the limit, because the copy may take long.
+                # Outside the concurrency limit, because the copy may take a long time.
                 await self._transfers.before_removal(operation.former.task.id, operation.engine_id)
             async with self._fence(operation):
                 with self._volumes.uses.starting(_mounted(operation)):
                     async with self._limit(operation):
                         container = await self._container_after(operation)
             if isinstance(operation, Start):
-                # Outside the limit, so that the next start does not wait for this answer.
+                # Outside the concurrency limit, so that the next start does not wait for this response.
                 container = await self._engine.inspect(operation.engine_id)
                 self._anonymous.note_start(container)
             return Succeeded(number, container=container)
@@ -159,7 +161,7 @@ class Operations:
             return Failed(number, f"the container's files cannot be prepared: {error}")
 
     def ended(self, task_id: str) -> None:
-        """Note that nothing of the task is left here but its scratch directories."""
+        """Record that nothing of the task is left on this node except its scratch directories."""
         self._scratch.ended(task_id)
 
     def _fence(self, operation: Operation) -> AbstractAsyncContextManager[object]:
@@ -170,7 +172,7 @@ class Operations:
 
     def _limit(self, operation: Operation) -> AbstractAsyncContextManager[object]:
         if isinstance(operation, Inspect):
-            # Exits are reported at once, even while many containers wait for their start.
+            # No limit, so that exits are reported immediately even while many containers are waiting to start.
             return nullcontext()
         return self._stops if isinstance(operation, Stop | Remove) else self._starts
 
@@ -181,7 +183,7 @@ class Operations:
         last = ""
 
         def report(progress: PullProgress) -> None:
-            # Each new message becomes a log entry of the whole cluster, so progress is reported in steps of 10 %.
+            # Each new message becomes a Raft log entry, so progress is reported in steps of 10 %.
             nonlocal last
             message = _pull_message(operation.image, progress)
             if message != last:
@@ -194,7 +196,7 @@ class Operations:
         return Succeeded(operation.number, image_id=image.image_id)
 
     async def _claim_volumes(self, operation: Create, progressed: Callable[[Progressed], None]) -> Create:
-        """The operation with the container's anonymous volumes, once they have their data."""
+        """Claim the container's anonymous volumes, wait for their data, and return the operation with them added."""
         spec, task_id = operation.spec, operation.task.id
         # A container that is created again after a restart of the daemon has had no EnsureImage.
         image = self._images.resolved(spec.pinned_image, spec.namespace) or await self._images.ensure(
@@ -212,12 +214,15 @@ class Operations:
         return replace(operation, spec=spec)
 
     def _with_claimed(self, task_id: str, spec: AppSpec) -> AppSpec:
-        """The spec of a container with the anonymous volumes that it has got."""
+        """Return the container's spec with its claimed anonymous volumes added."""
         mounts, name = self._anonymous.claimed(task_id), labels.name_beside(task_id)
         return _changed(spec, lambda container: mounted(container, name, mounts)) if mounts else spec
 
     def _as_created(self, operation: Start) -> AppSpec:
-        """The spec with the volumes that the container mounts. Adopted volumes are mounted only by its successors."""
+        """Return the spec with only the volumes that the existing container mounts.
+
+        Volumes that were adopted from the container are mounted only by its successors.
+        """
         spec = self._with_claimed(operation.task_id, operation.spec)
         own = [mount for mount in spec.volumes if not self._anonymous.awaits_data(mount.name)]
         return spec if own == spec.volumes else _changed(spec, lambda container: replace(container, volumes=own))
@@ -226,7 +231,7 @@ class Operations:
         """Remove a container, but not the data that its successors need."""
         former, engine_id = operation.former, operation.engine_id
         known = None if former is None else self._container(former.task.id)
-        # The state that the agent notes when it creates a container lacks the engine's own volumes.
+        # The state that is recorded when a container is created lacks the volumes that the engine added, so inspect it.
         if known is None or known.engine_id != engine_id or known.started_at_s is None:
             known = await self._engine.inspect(engine_id)
         with_volumes = await self._anonymous.before_removal(known)
@@ -302,7 +307,7 @@ class Operations:
         try:
             engine_id = await self._engine.create(wanted)
         except NameConflict:
-            # An earlier attempt created the container, but its answer was lost.
+            # An earlier attempt created the container, but the engine's response was lost.
             existing = await self._engine.inspect(wanted.name)
             if not _same_task(wanted.labels, existing.labels):
                 raise
@@ -311,13 +316,13 @@ class Operations:
 
 
 def _changed(spec: AppSpec, change: Callable[[Any], Any]) -> AppSpec:
-    """The result of `change` for the spec of a container. That of a sidecar has its settings twice."""
+    """Apply `change` to a container's spec. A sidecar's spec holds its settings twice, so both copies are changed."""
     changed: AppSpec = change(spec)
     return replace(changed, container=change(changed.container)) if isinstance(changed, SideSpec) else changed
 
 
 def _mounted(operation: Operation) -> list[str]:
-    """The volumes that a Create or Start uses."""
+    """Return the names of the volumes that a `Create` or `Start` uses."""
     match operation:
         case Create() | Start():
             return [mount.name for mount in operation.spec.all_volumes]

@@ -1,4 +1,7 @@
-"""When the next operation on a task's container may begin. Pure; times are those of any monotonic clock."""
+"""Backoff and delay timers that decide when the next operation on a task's container may start.
+
+Times may come from any monotonic clock.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ RETRY_LAST_S = 60.0
 
 
 class Pauses:
-    """`until_s` is the time at which the next operation may begin."""
+    """The retry, restart and drain timers of one task. `until_s` is when the next operation may start."""
 
     def __init__(self) -> None:
         self.until_s = 0.0
@@ -22,22 +25,22 @@ class Pauses:
         return now_s >= self.until_s
 
     def delay_retry(self, now_s: float) -> float:
-        """Pause after a failed operation, and return the end of the pause."""
+        """Back off after a failed operation, and return the time at which the backoff ends."""
         self.until_s = now_s + self._backoff.next_s()
         return self.until_s
 
     def delay_restart(self, until_s: float) -> float:
-        """Pause until the next restart, and return `until_s`."""
+        """Delay operations until the next restart at `until_s`, and return that time."""
         self.until_s = self._restart_at_s = until_s
         return until_s
 
     def retry_now(self) -> None:
-        """End the pause after a failure whose cause is gone. A pause before a restart goes on."""
+        """End the retry backoff, because the failure's cause is gone. A delay before a restart stays in effect."""
         self.until_s = min(self.until_s, self._restart_at_s)
         self._backoff.reset()
 
     def drains_until_s(self, now_s: float, drain_s: float) -> float:
-        """The end of the drain, which begins with the first call."""
+        """Return the time at which the drain ends. The first call starts the drain."""
         if self._drains_until_s is None:
             self._drains_until_s = now_s + drain_s
         return self._drains_until_s

@@ -1,4 +1,7 @@
-"""Names of ports in checks and actions: ``port: metrics`` means the port of that name in `ports`."""
+"""Resolves named ports in health checks and lifecycle hooks.
+
+For example, ``port: metrics`` refers to the port with that name in the spec's `ports`.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ C = TypeVar("C", bound=ContainerSettings)
 
 
 def numbered(spec: AppSpec) -> AppSpec:
-    """`spec` with the container ports instead of their names in all checks and actions."""
+    """Return `spec` with the port names in all checks and hooks replaced by container port numbers."""
     names = spec.tcp_port_names
     if not names:
         return spec

@@ -1,4 +1,4 @@
-"""Decides which checks of a container run, and which actions before its stop. Pure."""
+"""Decides which health checks run for a container, and which hook runs before it is stopped. Does no I/O."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from runtime.tasks.container_spec import image_check
 from runtime.tasks.effects import Effect, StartProbes, StopProbes, StopServiceProbes
 
 POST_START_S = 30.0
-"""The time of a `post_start` without `timeout`."""
+"""The default timeout of a `post_start` hook."""
 
 
 def checks_of(spec: AppSpec, container: ContainerState) -> Checks | None:
-    """The checks of a container; None if it has none. Without a health check of its own, it has that of its image."""
+    """Return the container's checks, or None. If the spec has no health check, the image's check is used."""
     port = spec.first_tcp_port
     health = _health_plan(spec, container, port)
     startup, readiness, post_start = spec.startup_check, spec.readiness_check, spec.post_start
@@ -37,7 +37,7 @@ def checks_of(spec: AppSpec, container: ContainerState) -> Checks | None:
 
 
 def has_data(spec: AppSpec, container: ContainerState) -> bool:
-    """Return whether the container can write to a volume or to a path of its node."""
+    """Return whether the container can write to a volume or to a host path."""
     return bool(spec.written_volumes or container.writes)
 
 
@@ -49,7 +49,7 @@ def _health_plan(spec: AppSpec, container: ContainerState, port: int | None) -> 
 
 
 def pre_stop_of(spec: AppSpec, container: ContainerState) -> Action | None:
-    """The action before the stop signal, if there is one. It takes `stop_grace_period` at most."""
+    """Return the `pre_stop` hook, or None. Its timeout is capped at `stop_grace_period`."""
     if spec.pre_stop is None:
         return None
     grace_s = spec.stop_grace_period_s
@@ -65,14 +65,14 @@ class _Probed(Struct, frozen=True):
 
 
 class Probing:
-    """Remembers the running checks, so that the methods return effects only for changes."""
+    """Tracks which probes are running for a task, so that its methods return effects only when something changes."""
 
     def __init__(self) -> None:
         self._own: _Probed | None = None
         self._services: dict[str, _Probed] = {}
 
     def follow(self, checks: Checks | None, run: int, since: Verdict) -> list[Effect]:
-        """Check the container in its run number `run`. `since` is the verdict so far."""
+        """Return the effects that start `checks` for container run number `run`. `since` is the result so far."""
         own = _Probed(run, checks)
         if own == self._own:
             return []

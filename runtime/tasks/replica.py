@@ -1,13 +1,14 @@
-"""Decides when each container of one replica may start and stop. Pure.
+"""Orders the starts and stops of the containers in one replica. Does no I/O.
 
-A replica can have init containers and sidecars beside its main container. Each has a `TaskLifecycle` of its own, which
-pulls, starts, probes and restarts it. This module only says whose turn it is. The containers start in this order, and
-stop in reverse:
+A replica can have init containers and sidecars besides its main container. Each has its own `TaskLifecycle`, which
+pulls, starts, probes and restarts it. This module decides only the order. The containers start as follows, and stop in
+reverse:
 
-    holder → init containers, each to its end → sidecars, each until its startup check passes → main container
+    holder → init containers, each to completion → sidecars, each until its startup check passes → main container
 
-The holder is a small container whose network all others share, so that the network outlives their restarts. If the
-holder itself is restarted, it has a new network: the others are stopped, and start again in the same order.
+The holder is a small container, like Kubernetes' pause container, whose network namespace all others share, so that the
+network survives their restarts. If the holder itself restarts, it has a new namespace, so the others are stopped and
+started again in the same order.
 """
 
 from __future__ import annotations
@@ -28,13 +29,13 @@ from runtime.tasks.side_specs import side_specs
 from runtime.volumes.uses import ALIVE
 
 MAIN = ""
-"""Stands for the main container where the others have their names."""
+"""The name that stands for the main container."""
 AWAITS_CONTAINER = (TaskFinding(FindingKind.AWAITS_CONTAINER),)
 """The findings of a container that waits for another one."""
 
 
 class Member(Protocol):
-    """The lifecycle of one container."""
+    """The view of one container's lifecycle that the ordering needs."""
 
     @property
     def wanted(self) -> bool: ...
@@ -50,11 +51,11 @@ class Member(Protocol):
 
 
 Members = Mapping[str, Member]
-"""The lifecycles of a replica by the names of their containers; MAIN for the main one."""
+"""The lifecycles of a replica, by container name. The main container's key is `MAIN`."""
 
 
 class Network(Struct, frozen=True):
-    """The network of one run of the holder."""
+    """The network namespace of one run of the holder container."""
 
     engine_id: str
     started_at_s: float
@@ -65,7 +66,7 @@ _NO_NETWORK = Network("", 0.0, "")
 
 
 class Awaited(Struct, frozen=True):
-    """Why a container must wait. `final`: what it waits for has failed for good."""
+    """The reason why a container must wait. `final` means that the container it waits for has failed permanently."""
 
     message: str
     final: bool = False
@@ -85,12 +86,12 @@ class Halt(Struct, frozen=True):
 
 
 class Replica:
-    """The order of one replica's containers.
+    """Tracks the start and stop order of one replica's containers.
 
     Attributes:
-        desired: the replica as the cluster's state has it.
-        specs: the specs of the containers beside the main one, in the order of their start.
-        network: the present network; None before the holder has run.
+        desired: the replica's task and spec from the cluster state.
+        specs: the specs of all containers except the main one, in start order.
+        network: the current network namespace. None before the holder has run.
     """
 
     def __init__(self, desired: Desired) -> None:
@@ -101,24 +102,25 @@ class Replica:
         self._inits = frozenset(side.name for side in desired.spec.init_containers)
         # The network that each container was started in.
         self._joined: dict[str, Network] = {}
-        # The containers that have started or, for init containers, completed since the network exists.
+        # The containers that have started (or, for init containers, completed) in the current network.
         self._passed: set[str] = set()
 
     def follow(self, desired: Desired) -> None:
-        """Note the newest row of the task. Its spec can have new versions of secrets, but the same containers."""
+        """Update the desired state. The new spec may have new versions of secrets, but has the same containers."""
         if desired.spec is not self.desired.spec and desired.spec != self.desired.spec:
             self.specs = side_specs(desired.spec, desired.task.run)
         self.desired = desired
 
     def id_of(self, name: str) -> str:
-        """The id of a container's lifecycle."""
+        """Return the lifecycle id of the named container."""
         task_id = self.desired.task.id
         return labels.beside(task_id, name) if name else task_id
 
     def desired_of(self, name: str, *, main_ended: bool) -> Desired:
-        """The input for the lifecycle of a further container.
+        """Return the `Desired` input for the lifecycle of a container other than the main one.
 
-        When the main container has ended for good, the others end too, but their logs stay.
+        Once the main container has ended permanently, the others are stopped too, but not removed, so their logs
+        remain.
         """
         task = self.desired.task
         ends = DesiredState.STOPPED if main_ended else DesiredState.RUNNING
@@ -136,7 +138,10 @@ class Replica:
         )
 
     def look(self, members: Members) -> list[RunAgain | Halt]:
-        """Note what has changed, and return what must happen outside of the lifecycles' own decisions."""
+        """Record the containers' progress, and return the restarts needed because the network has changed.
+
+        The individual lifecycles cannot decide these restarts themselves.
+        """
         present = _present_network(members)
         if present is None:
             return []
@@ -160,7 +165,7 @@ class Replica:
         return steps
 
     def before_start(self, name: str, members: Members) -> Awaited | None:
-        """Why the container must not start yet; None if it may."""
+        """Return why the container must not start yet, or None if it may start."""
         if name == HOLDER:
             return None
         present = _present_network(members)
@@ -172,19 +177,19 @@ class Replica:
         return None
 
     def join(self, name: str) -> Network | None:
-        """Note that the container is started now, and return the network that it joins; None for the holder."""
+        """Record that the container is starting, and return the network that it joins, or None for the holder."""
         if name == HOLDER or self.network is None:
             return None
         self._joined[name] = self.network
         return self.network
 
     def outlasts(self, name: str, members: Members) -> bool:
-        """Whether the container must not be stopped yet, because another that started after it may still run."""
+        """Return whether the container's stop must wait, because one that started after it may still be running."""
         later = self._order[self._order.index(name) + 1 :]
         return any(other in members and (_alive(members[other]) or not members[other].idle) for other in later)
 
     def is_cut_off(self, members: Members) -> bool:
-        """Whether the main container runs while its network, or that of a sidecar, is gone."""
+        """Return whether the main container is running although its own or a sidecar's network is gone."""
         main = members.get(MAIN)
         if main is None or not _alive(main) or self.network is None:
             return False
@@ -195,10 +200,11 @@ class Replica:
         )
 
     def statuses(self, members: Members) -> dict[str, TaskStatus]:
-        """The statuses of the init containers and sidecars, for the cluster. The addresses are those of the replica.
+        """Return the statuses of the init containers and sidecars, to report to the cluster.
 
-        While the replica is cut off, the holder is among them, so that the replica gets no requests. It is also
-        there while the main container does not run: packet rules and names need the address for the other containers.
+        They carry no addresses, since those belong to the replica. The holder is included while the replica has lost
+        its network, so that the replica gets no requests. It is also included while the main container is not running,
+        because firewall rules and DNS need the address for the other containers.
         """
         known = self.desired.task.containers
         statuses = {name: members[name].status if name in members else known.get(name) for name in self.specs}
@@ -220,12 +226,12 @@ class Replica:
         kind = "network" if name == HOLDER else f"{'init container' if name in self._inits else 'sidecar'} {name}"
         # Its lifecycle may already know of a restart that `look` has not seen.
         failed = status.final and status.state is TaskState.FAILED
-        # It may itself wait for another, which has just passed.
+        # That container may itself still show a wait for another one that has just passed, so omit its message.
         message = "" if status.find(FindingKind.AWAITS_CONTAINER) else status.message
         return Awaited(f"{kind}: {message or status.state.word}", final=failed)
 
     def _is_through(self, name: str, status: TaskStatus) -> bool:
-        """Whether the containers after this one may start."""
+        """Return whether this container has progressed far enough for the following ones to start."""
         if status.state is TaskState.COMPLETED:
             return name in self._inits or status.final
         if status.state is not TaskState.RUNNING or name in self._inits:
@@ -235,10 +241,10 @@ class Replica:
         return not adopt_verdict(status).awaits_startup
 
     def _has_joined(self, name: str, member: Member) -> bool:
-        """Whether the container's latest run began in the present network.
+        """Return whether the container's latest run started in the current network.
 
-        After a restart of the daemon, the times of the engine say so. Otherwise they are not used, because the clock
-        may have been set back between two starts.
+        The engine's start times are used only after a daemon restart, because the clock may have been set back between
+        two starts.
         """
         assert self.network is not None
         started_at_s = None if member.container is None else member.container.started_at_s

@@ -1,4 +1,4 @@
-"""Runs the replicas that have more than one container: gives each container its turn to start and to stop."""
+"""Runs replicas with several containers: holds back each start and stop until it is that container's turn."""
 
 from __future__ import annotations
 
@@ -25,16 +25,19 @@ log = structlog.get_logger()
 
 
 class Lifecycles(Protocol):
-    """The lifecycles of all containers of this node, by their task ids; see `TaskDriver`."""
+    """The lifecycles of all of this node's containers, by task id; see `TaskDriver`."""
 
     def get(self, task_id: str) -> TaskLifecycle | None: ...
     def feed(self, task_id: str, item: Input) -> None: ...
     def run_again(self, task_id: str, desired: Desired) -> None:
-        """Replace the lifecycle of a container that has ended by one that starts the container again."""
+        """Restart an exited container by replacing its lifecycle with a new one."""
 
 
 class _Kept:
-    """What is remembered of a replica. `removed`: the main container is gone, and the cluster does not know it yet."""
+    """The tracked state of one multi-container replica.
+
+    `removed` means that the main container is gone, but this has not been reported to the cluster yet.
+    """
 
     def __init__(self, desired: Desired) -> None:
         self.replica = Replica(desired)
@@ -46,10 +49,11 @@ class _Kept:
 
 
 class Replicas:
-    """Replicas with one container, which need no holder, cost nothing here.
+    """Coordinates the containers of this node's multi-container replicas.
 
-    A fence must be in a network before a container starts in it. So a replica with one container gets a holder, too,
-    at its first start for which the operations ask for one, and keeps it.
+    Single-container replicas that need no holder (the pause container that owns the network namespace) are passed
+    straight through. However, a fence must be installed in a namespace before a container starts in it. A
+    single-container replica therefore gets a holder at the first start that needs a fence, and keeps it.
     """
 
     def __init__(
@@ -68,7 +72,7 @@ class Replicas:
         self._halting: set[str] = set()
 
     def follow(self, task_id: str, item: Desired | Unassigned) -> None:
-        """Feed the lifecycles of the further containers after the main one's lifecycle got `item`."""
+        """Pass `item`, which the main container's lifecycle has received, on to the replica's other containers."""
         kept = self._kept.get(task_id)
         if isinstance(item, Desired):
             if kept is None:
@@ -89,7 +93,7 @@ class Replicas:
             self.note_change(task_id)
 
     def add_holder(self, task_id: str) -> None:
-        """Give a holder to a replica with volumes, unless it has one."""
+        """Add a holder container to a replica with volumes, unless it already has one."""
         if (desired := self._single.pop(task_id, None)) is not None:
             kept = self._kept[task_id] = _Kept(desired)
             self._feed_desired(kept)
@@ -106,13 +110,13 @@ class Replicas:
             self._lifecycles.feed(desired.task.id, desired)
 
     def note_change(self, task_id: str) -> None:
-        """Note that the lifecycle of one of the node's containers got an input."""
+        """Schedule a replica for reconciliation, because the lifecycle of one of its containers received an input."""
         if self._kept and (task_id := labels.replica_of(task_id)) in self._kept:
             self._changed[task_id] = None
             self._news.set()
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Reconcile the replicas that have changed, until cancelled."""
         while True:
             await self._news.wait()
             self._news = trio.Event()
@@ -164,10 +168,10 @@ class Replicas:
     # -- turns
 
     async def turn(self, lifecycle: TaskLifecycle, operation: Operation) -> Operation | Failed | None:
-        """Wait until the operation may be performed.
+        """Wait until the replica's start and stop order allows the operation.
 
-        Returns the operation, completed with the network to join; None if the container is no longer wanted; `Failed`
-        if a container that must start before this one has failed for good.
+        Return the operation, with the network to join filled in. Return None if the container should no longer run, or
+        `Failed` if a container that must start before it has failed permanently.
         """
         if isinstance(operation, Create | Start) and self._operations.fences.needs_holder(operation.spec):
             self.add_holder(lifecycle.task_id)
@@ -195,10 +199,10 @@ class Replicas:
     async def _joined(
         self, lifecycle: TaskLifecycle, operation: Create | Start, replica: Replica, name: str
     ) -> Operation | Failed:
-        """The operation with the network that the container joins.
+        """Return the operation with the network that the container must join.
 
         A container keeps the network that it was created with, and the address in its environment. If either has
-        changed, the container is created again.
+        changed, the container is recreated.
         """
         network = replica.join(name)
         if network is None:
@@ -224,7 +228,7 @@ class Replicas:
     # -- reports
 
     def report(self, task_id: str, report: Report) -> None:
-        """Report the status of a replica after one of its containers' lifecycles returned `report`."""
+        """Report a replica's status after the lifecycle of one of its containers has returned `report`."""
         kept = self._kept.get(labels.replica_of(task_id))
         if kept is None:
             self._reporter.put(task_id, report.status, report.waits_for)

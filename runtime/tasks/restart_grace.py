@@ -1,7 +1,8 @@
-"""Delays the restart of a container that fails a Docker-style health check. Pure.
+"""Delays the restart of a container that fails a Docker-style health check.
 
-Docker never restarts an unhealthy container, so checks written for it may fail during a migration or in a maintenance
-mode. The container is still unhealthy at once, which stops its traffic, raises an alert and fails an update.
+Docker never restarts an unhealthy container, so checks written for Docker may fail during a migration or in maintenance
+mode. Only the restart is delayed: the container is marked unhealthy immediately, which stops its traffic, raises an
+alert and fails an update.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from runtime.tasks.effects import Effect, RetryAt
 from runtime.tasks.probing import has_data
 
 GRACE_S = 1800.0
-"""How long the container must be unhealthy without interruption before it is restarted."""
+"""How long the container must be continuously unhealthy before it is restarted."""
 _NOTE = f"; it is restarted if its health check fails for {GRACE_S / 60:g} minutes"
 _SLOW_START = "; a slow start needs a longer `start_period`"
 
@@ -25,7 +26,7 @@ _SLOW_START = "; a slow start needs a longer `start_period`"
 def is_docker_style(spec: AppSpec) -> bool:
     """Return whether the container's health check is Docker-style, rather than an explicit liveness check.
 
-    This is derived and not stored, so it also holds for the specs of earlier versions without replacing their replicas.
+    This is derived and not stored, so it also applies to specs from earlier versions without replacing their replicas.
     """
     check = spec.health_check
     if check is None:
@@ -42,7 +43,7 @@ def _has_own_startup_check(spec: AppSpec) -> bool:
 
 
 class RestartGrace:
-    """The grace period of one run of a container. It begins again when the daemon restarts.
+    """The restart grace period of one container run. It starts over when the daemon restarts.
 
     Attributes:
         is_active: whether the container is unhealthy, but must not be restarted yet.
@@ -54,7 +55,7 @@ class RestartGrace:
         self._until_s: float | None = None
 
     def update(self, verdict: Verdict, spec: AppSpec, container: ContainerState, now_s: float) -> list[Effect]:
-        """Apply the current verdict of the container's checks. Returns the timer for the end of the period."""
+        """Apply the latest health check result. If that starts the grace period, return the timer for its end."""
         self._has_passed = self._has_passed or verdict.health.serves
         if not self._applies(verdict, spec, container):
             self.is_active, self._until_s = False, None
@@ -66,7 +67,7 @@ class RestartGrace:
         return []
 
     def annotate(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> Verdict:
-        """Return a new verdict of the checks, with a message that explains the grace period if there is one."""
+        """Return `verdict`, with an explanation of the grace period appended to its message if one applies."""
         if not self._applies(verdict, spec, container):
             return verdict
         return replace(verdict, message=f"{verdict.message}{_NOTE}{'' if self._has_passed else _SLOW_START}")

@@ -1,4 +1,4 @@
-"""Decides by the restart policy whether and when an exited container is restarted. Pure."""
+"""Applies the restart policy: decides whether and when an exited container is restarted."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from consensus.model.restart import RestartPolicy
 from runtime.backoff import Backoff
 
 STEADY_AFTER_S = 10.0
-"""A run of this length resets the pause between restarts to its first value, as in Docker."""
+"""A run of at least this length resets the restart backoff, as in Docker."""
 
 
 class Restarts:
-    """The restarts of one task. Times are those of any monotonic clock."""
+    """The restart counter and backoff of one task. Times may come from any monotonic clock."""
 
     def __init__(self, policy: RestartPolicy) -> None:
         self._policy = policy
@@ -24,7 +24,10 @@ class Restarts:
         return self._policy.policy != "no"
 
     def final_message(self, *, failed: bool, restart_count: int, now_s: float) -> str | None:
-        """None if a restart follows this exit; otherwise the explanation for the user, "" if the policy is enough."""
+        """Return None if the container should be restarted after this exit, and otherwise a message for the user.
+
+        The message is "" if the policy itself rules out a restart.
+        """
         policy = self._policy
         if policy.policy == "no" or (policy.policy == "on-failure" and not failed):
             return ""
@@ -43,9 +46,9 @@ class Restarts:
         return f"given up after {used} restarts{within}"
 
     def pause_s(self, *, ran_s: float, now_s: float) -> float:
-        """Count a restart, and return the pause before it.
+        """Count a restart, and return the delay before it in seconds.
 
-        `ran_s` is how long the container ran; 0 if it was stopped for being unhealthy.
+        `ran_s` is how long the container ran, or 0 if it was stopped for being unhealthy.
         """
         if ran_s >= STEADY_AFTER_S:
             self._backoff.reset()

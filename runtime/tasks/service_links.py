@@ -1,7 +1,7 @@
-"""The variables by which Kubernetes tells containers about the Services of their namespace. Pure.
+"""Builds the environment variables through which Kubernetes tells containers about their namespace's Services.
 
-See "Discovering services" in the documentation of Kubernetes. Those with `_PORT_` and a number are the variables of
-Docker's links.
+See "Discovering services" in the Kubernetes documentation. The variables with `_PORT_` and a number mimic Docker's
+links.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ _NOT_IN_NAMES = re.compile("[^A-Z0-9]")
 
 
 def make_service_links(state: State, namespace: str) -> dict[str, str]:
-    """Return the variables for the `virtual_services` of the apps in `namespace`, also of their running deployments.
+    """Return the variables for the `virtual_services` of the apps in `namespace`, including rollouts in progress.
 
-    A service that a deployment adds gets its address when that completes. Until then, its name stands in.
+    A service that a rollout adds gets its IP address when the rollout completes. Until then, its name is used instead.
     """
     services: dict[str, VirtualService] = {}
     for app in map(state.apps.__getitem__, state.find(lookups.IN_NAMESPACE["apps"], namespace)):

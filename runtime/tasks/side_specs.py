@@ -1,6 +1,7 @@
-"""Builds the specs of a replica's further containers: the holder of its network, init containers and sidecars. Pure.
+"""Builds the specs of a replica's auxiliary containers: init containers, sidecars and the holder.
 
-Each is an `AppSpec`, so that all that works for main containers works for them.
+The holder is a pause container that owns the replica's network namespace. Each spec is an `AppSpec`, so that everything
+that works for main containers also works for these.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ _OF_NETWORK = (
 
 
 class SideSpec(AppSpec, frozen=True, kw_only=True):
-    """The spec of an init container or sidecar, in the form of an app's.
+    """The spec of an init container or sidecar, expressed as an app spec.
 
     Attributes:
-        container: the same as the user wrote it.
-        replica: the spec of the replica that it belongs to.
-        run: the id of the run that the replica is an attempt of; "" for an app's.
+        container: the container's settings as the user wrote them.
+        replica: the spec of the replica that the container belongs to.
+        run: the id of the job run that the replica belongs to, or "" for an app's replica.
     """
 
     container: SideContainer
@@ -47,15 +48,15 @@ class SideSpec(AppSpec, frozen=True, kw_only=True):
 
 
 def needs_holder(spec: AppSpec) -> bool:
-    """Whether a replica has containers beside its main one, or must know its address before it starts."""
+    """Return whether a replica needs a holder: it has several containers, or needs its address before it starts."""
     return bool(spec.sidecars or spec.init_containers) or "address" in spec.env_fields.values()
 
 
 def side_specs(spec: AppSpec, run: str) -> Mapping[str, AppSpec]:
-    """The specs by name, in the order of their start. `run`: as in `SideSpec`.
+    """Return the auxiliary containers' specs by name, in start order. `run` is as in `SideSpec`.
 
-    Init containers are restarted only after a failure, and those of an attempt never: the run makes another attempt.
-    The sidecars of an attempt are restarted as long as it runs.
+    Init containers are restarted only after a failure. Those of a job are never restarted, because the job run makes a
+    new attempt instead. A job's sidecars are restarted for as long as the attempt runs.
     """
     policy = "no" if run or spec.restart.policy == "no" else "on-failure"
     restart = replace(spec.restart, policy=policy)
@@ -78,8 +79,10 @@ def _holder_spec(spec: AppSpec) -> AppSpec:
 
 
 def _shared_memory(spec: AppSpec) -> list[ScratchMount]:
-    """The directories in memory that several containers may mount. The engine empties them when no container that
-    mounts them runs, so the holder mounts them, too."""
+    """Return the in-memory scratch directories that several containers may share.
+
+    The holder mounts them too, because the engine empties them whenever no running container has them mounted.
+    """
     shared = {
         mount.name: replace(mount, mount_path=f"/scratch/{mount.name}")
         for _, container in spec.containers

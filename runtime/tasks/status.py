@@ -1,4 +1,4 @@
-"""How a task's status changes when its container starts, exits or is removed. Pure."""
+"""Pure functions that update a task's status when its container starts, exits or is removed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _SAME_START_S = 0.001
 
 
 def entered(status: TaskStatus, state: TaskState) -> TaskStatus:
-    """The status after entering `state`. An earlier state than the current one begins the next run."""
+    """Return the status after entering `state`. Going back to an earlier state starts the next run."""
     if state < status.state:
         count = status.restart_count + 1
         status = replace(status, restart_count=count, exit_code=None, finished_at_s=None, final=False)
@@ -23,23 +23,23 @@ def entered(status: TaskStatus, state: TaskState) -> TaskStatus:
 
 
 def explain(status: TaskStatus, message: str, findings: Findings = ()) -> TaskStatus:
-    """Return the status with a new message, and with the findings that it is about."""
+    """Return the status with a new message and the structured findings behind it."""
     return replace(status, message=message, findings=findings if message else None)
 
 
 def is_same_start(one_s: float | None, other_s: float | None) -> bool:
-    """Whether two start times are equal within 1 ms: versions of Hivemind differ in the digits that they keep."""
+    """Return whether two start times are equal within 1 ms. Hivemind versions store them with different precision."""
     return one_s == other_s or (one_s is not None and other_s is not None and abs(one_s - other_s) < _SAME_START_S)
 
 
 def is_new_start(status: TaskStatus, container: ContainerState) -> bool:
-    """Whether a running container was started, or started again, after `status`."""
+    """Return whether a running container has been started or restarted since `status` was recorded."""
     other_start = status.started_at_s is not None and not is_same_start(status.started_at_s, container.started_at_s)
     return status.state is not TaskState.RUNNING or other_start or is_interrupted(status)
 
 
 def joined(health_by_service: Mapping[str, Health]) -> Health | dict[str, Health] | None:
-    """`TaskStatus.service_health` for these results; "" is the app's own service."""
+    """Convert per-service health results to a `TaskStatus.service_health` value. "" is the app's own service."""
     if health_by_service.keys() <= {""}:
         return health_by_service.get("")
     return dict(health_by_service)
@@ -48,9 +48,9 @@ def joined(health_by_service: Mapping[str, Health]) -> Health | dict[str, Health
 def started(
     status: TaskStatus, container: ContainerState, health: Health, service_health: Mapping[str, Health]
 ) -> TaskStatus:
-    """The status of a task whose container has just started.
+    """Return the status of a task whose container has just started.
 
-    After an interruption, by the engine or the machine, the run continues: `restart_count` stays.
+    A start after an engine or machine outage continues the same run, so `restart_count` does not increase.
     """
     if status.state is TaskState.RUNNING and not is_interrupted(status):
         status = replace(status, restart_count=status.restart_count + 1)
@@ -65,9 +65,10 @@ def started(
 
 
 def interrupted(status: TaskStatus) -> TaskStatus:
-    """The status of a task whose container stopped with its engine or machine. The run continues when it is restarted.
+    """Return the status of a task whose container stopped together with its engine or machine.
 
-    The unknown health keeps requests away until then. The engine may give the addresses to other containers.
+    The run continues when the container is started again. Until then, its unknown health keeps requests away. Its
+    addresses are cleared, because the engine may give them to other containers.
     """
     stopped = replace(status, ip_address=None, ip6_address=None)
     return explain(replace(stopped, health=Health.UNKNOWN, service_health=None), INTERRUPTED)
@@ -78,7 +79,7 @@ def is_interrupted(status: TaskStatus) -> bool:
 
 
 def does_not_serve(status: TaskStatus) -> bool:
-    """Whether the task runs, but must not receive requests."""
+    """Return whether the task is running but must not receive requests."""
     return status.state is TaskState.RUNNING and not status.serves
 
 
@@ -97,16 +98,16 @@ def ended(status: TaskStatus, state: TaskState, message: str, findings: Findings
 
 
 def wound_down(status: TaskStatus, state: TaskState) -> TaskStatus:
-    """The status of a task that is being stopped; it never returns to an earlier state."""
+    """Return the status of a task that is being stopped. The state never moves backwards."""
     if status.state >= state:
         return status
     return replace(explain(status, ""), state=state, health=Health.UNKNOWN, service_health=None)
 
 
 def is_unseen_exit(status: TaskStatus, container: ContainerState | None, *, once: bool) -> bool:
-    """Whether the container has exited before the agent saw it run.
+    """Return whether the container exited before the agent saw it running.
 
-    If a start failed, the container still shows the exit of its previous run, which does not count. A container that
+    After a failed start, the container still shows the exit of its previous run, which does not count. A container that
     starts only `once` has no previous run.
     """
     if container is None or container.status not in ("exited", "dead"):

@@ -1,4 +1,4 @@
-"""Reports status changes to the cluster, in batches, and only the newest status of each task."""
+"""Reports task status changes to the cluster in batches, sending only the latest status of each task."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 
 MAX_BATCH = 100
-"""The most tasks in one log entry. Every node applies a task's report in 75 µs, so a full batch takes it 8 ms."""
+"""The maximum number of tasks per Raft log entry. Each node applies a report in 75 µs, so a full batch takes 8 ms."""
 _RETRY_S = 1.0
 _STARTING = (TaskState.PREPARING, TaskState.STARTING)
 
 
 class StatusReporter:
-    """`put` and `put_removed` never block; `run` sends the reports.
+    """Queues task statuses and sends them to the cluster. `put` and `put_removed` never block; `run` sends.
 
-    A status waits `batch_s` for others, because each log entry costs every node time. Less urgent statuses wait
-    `progress_batch_s`, or for the next urgent one: those of tasks that are being prepared or started, which no node
-    acts on and most of which are outdated by then, and those of newly running tasks while others here are still
-    starting, because whoever waits for a start mostly waits for all of them.
+    A status waits `batch_s` for others, because each log entry costs every node time. Two kinds of status are less
+    urgent, and wait for `progress_batch_s` or the next urgent status. The first is that of a task that is preparing or
+    starting: no node acts on it, and it is usually outdated by then. The second is that of a newly running task while
+    others on this node are still starting, because clients usually wait for all of them.
 
-    Reports are kept until the cluster accepts them. After an error they are sent again after a second, or as soon as
-    the cluster's state changes. After a refusal, which a lost node gets until its daemon has started again, they are
-    sent again when the cluster's record of this node changes.
+    Reports are kept until the cluster accepts them. After an error, they are resent after a second, or as soon as the
+    cluster state changes. After a rejection, which a lost node gets until its daemon has restarted, they are resent
+    when the cluster's record of this node changes.
 
-    `noted` is called at once with the id and the status of a task.
+    `noted` is called immediately with the task's id and each new status.
     """
 
     def __init__(
@@ -76,7 +76,7 @@ class StatusReporter:
         waits_for: AwaitsWriter | None = None,
         containers: Mapping[str, TaskStatus] | None = None,
     ) -> None:
-        """`containers`: the statuses of the init containers and sidecars."""
+        """Queue a task's status. `containers` has the statuses of its init containers and sidecars."""
         if self._noted is not None:
             self._noted(task_id, status)
         self._reports[task_id] = TaskReport(task_id, status, waits_for, dict(containers or {}))
@@ -84,7 +84,9 @@ class StatusReporter:
         self._send_in(self._batch_s if is_urgent else self._progress_batch_s)
 
     def _has_new_network(self, task_id: str, containers: Mapping[str, TaskStatus]) -> bool:
-        """Whether init containers are about to start. They get no names until the cluster knows their address."""
+        """Return whether the replica has a new address, which the cluster must know before init containers can use
+        DNS.
+        """
         task = self._fsm.state.tasks.get(task_id)
         return HOLDER in containers and task is not None and task.addresses[0] != containers[HOLDER].ip_address
 
@@ -127,7 +129,7 @@ class StatusReporter:
                 await self._sooner.wait()
 
     async def _send_batch(self) -> bool:
-        """Send up to `MAX_BATCH` reports of each kind. True if the cluster accepted them and no more were waiting."""
+        """Send up to `MAX_BATCH` reports of each kind. Return True if they were accepted and no more were waiting."""
         waiting = dict(list(self._reports.items())[:MAX_BATCH])
         removed = list(self._removed)[:MAX_BATCH]
         index, state = self._fsm.watch.index, self._fsm.state
@@ -159,6 +161,6 @@ class StatusReporter:
 
 
 def _reset_fields(report: TaskReport, **defaults: object) -> TaskReport:
-    """Return the report for a cluster with older nodes, which do not know these fields of a status."""
+    """Reset status fields that older nodes in the cluster do not know to the given defaults."""
     containers = {name: replace(status, **defaults) for name, status in report.containers.items()}
     return replace(report, status=replace(report.status, **defaults), containers=containers)

@@ -1,44 +1,44 @@
-"""Named volumes on this node.
+"""Manages named volumes on this node. "The engine" is the container engine, such as Docker.
 
-mounts       pure: maps a container's mounts to those of the engine, and the cluster's volumes to the engine's options
-scratch      pure: the engine's volumes for scratch directories; `scratch_keeper` creates and removes them
-anonymous    gets the volumes for images' `VOLUME` paths and anonymous volumes, and adopts those of older containers
-engine_copy  copies one volume of the engine into another
-transfers    moves a stopped container's own files into its successor's new volumes; `container_copy` writes them
-layer_scans  looks for databases and uploads in containers' own layers; `layer_rules` recognises them by name
-ownership    makes the volumes that were added to a stack's service writable for its user
-container_files  prepares what a container finds in its file system
-host_paths   reports which of the paths that containers mount exist on this node
-provider     finds and checks the engine's volume that a container mounts, and creates it for new volumes only
-cleaner      reports this node's copies of volumes, and removes the discarded ones; `sizes` measures kept ones
+mounts       pure: translates container mounts and cluster volumes into the engine's mounts and options
+scratch      pure: the engine volumes for scratch directories; `scratch_keeper` creates and removes them
+anonymous    allocates anonymous volumes, including for images' `VOLUME` paths, and adopts those of older containers
+engine_copy  copies one engine volume into another
+transfers    moves a stopped container's files into its successor's new volumes; `container_copy` writes them
+layer_scans  scans containers' writable layers for databases and uploads; `layer_rules` recognises them by name
+ownership    makes volumes that were added to a stack's service writable by the service's user
+container_files  prepares a container's mounted directories before it is created and started
+host_paths   reports which bind-mounted host paths exist on this node
+provider     finds and validates the engine volume for a mount, and creates it only if the volume is new
+cleaner      reports this node's volume copies and removes discarded ones; `sizes` measures retained copies
 space        measures the free space of the volumes in use
 inventory    pure: compares the engine's volumes with the cluster's records
-uses         keeps a volume's data from being replaced while a container uses it
-turns        makes a container wait for others that write to the same volume
-data         usage, backup, restore and copy of this node's volumes; `results` has their values and errors
-browsing     lists, reads and writes single files of a volume
-update_snapshots  takes the snapshots that are due before an updated app starts, or its pre hook
-undo_copies  copies a volume in use before a dump or a deploy changes it
-pool_moves   moves volumes that have data into the storage pool
-folder_plan  pure: which edits of a client's folder go to its volume; `folder_sync` copies them
-folder_stores  pure: recognises databases among those files; `folder_store_plan` decides about each as a whole
-folder_guard stops or freezes a volume's writers for such a sync; `open_files` tells whether they have a file open
-folder_undo  keeps the files that a sync replaces, and reverts it
-folder_entries  describes a file for such a sync
+uses         prevents a volume's data from being replaced while a container uses it
+turns        makes a container wait for other writers of the same volume
+data         usage, backup, restore and copy of this node's volumes; `results` defines their results and errors
+browsing     lists, reads and writes individual files in a volume
+update_snapshots  takes any required snapshots before an updated app or its pre hook starts
+undo_copies  copies a volume that is in use before a dump or a deploy changes it
+pool_moves   moves volumes with existing data into the storage pool
+folder_plan  pure: plans the sync of a client's folder to its volume; `folder_sync` copies the changes
+folder_stores  pure: recognises databases among the synced files; `folder_store_plan` treats each as a unit
+folder_guard stops or freezes a volume's writers during a folder sync; `open_files` checks which files they have open
+folder_undo  saves the files that a folder sync replaces, and rolls the sync back
+folder_entries  describes a file for a folder sync
 sync_base    stores the record of a folder's last sync
-thread_streams  streams between the event loop and worker threads
+thread_streams  streams data between the event loop and worker threads
 directories  replaces a volume's directory atomically
-tree_copy    copies a directory that containers change, and brings the copy up to date
-archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
-key_derivation  derives the keys of passphrases, one at a time in a child process, and remembers them
-tar_writer   writes the tar of an archive; `tar_reader` unpacks it; `file_headers` speeds up both for ordinary files
-attributes   extended attributes of files
-disk_errors  raises the errors of disks and archives as those of a volume
+tree_copy    copies a directory while containers modify it, and then updates the copy
+archive      packs and unpacks compressed tar archives; `sealing` encrypts them with a passphrase
+key_derivation  derives keys from passphrases, one at a time in a child process, and caches them
+tar_writer   writes an archive's tar stream; `tar_reader` unpacks it; `file_headers` is a fast path for regular files
+attributes   extended file attributes
+disk_errors  translates disk and archive errors into volume errors
 folders/     read-only files that any node can mount
-fence/       stops the traffic of a writer that has lost its lease
+fence/       blocks the traffic of a writer that has lost its lease
 backups/     scheduled backups
 pool/        the storage pool: volumes with snapshots and size limits
 mirrors/     volume replication to other nodes
-kept/        the files that a failover has left on the former writer
+kept/        files retained on the former writer after a failover
 gateway      access to volumes on any node
 """

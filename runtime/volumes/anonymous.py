@@ -1,8 +1,10 @@
-"""Gets the anonymous volumes of this node's containers from the cluster (see consensus/model/anonymous_volume.py).
+"""Allocates cluster-managed anonymous volumes for this node's containers.
 
 A container is created only after the cluster has recorded its anonymous volumes, so the leader always knows where data
-is. Containers of earlier versions have their data in volumes that only the engine knows. These are adopted: the cluster
-gets a volume for each at once, and the data is copied into it when the container is gone.
+is. See consensus/model/anonymous_volume.py.
+
+Containers created by earlier versions keep their data in volumes that only the engine knows. These volumes are adopted:
+the cluster immediately records a new volume for each, and the data is copied into it once the container is gone.
 """
 
 from __future__ import annotations
@@ -42,18 +44,19 @@ from runtime.volumes.scratch import scratch_mounts
 log = structlog.get_logger()
 
 _RETRY_S = 10.0
-"""The pause after a failed adoption or copy."""
+"""Retry delay after a failed adoption or copy."""
 _LOOK_AGAIN_S = 1.0
-"""How often a waiting container looks for changes on this node, of which the cluster's state says nothing."""
+"""Poll interval at which a waiting container checks for local changes that the cluster state does not reflect."""
 
 Waiting = Callable[[str, AwaitsWriter | None], None]
-"""Receives the reason why a container is not created yet, and the task that must end first, if there is one."""
+"""Callback that receives why a container's creation is delayed, and the task that must end first, if any."""
 
 
 class AnonymousVolumes:
-    """`containers` returns the last known states of this node's containers.
+    """Allocates anonymous volumes for this node's containers, and adopts volumes that only the engine knows.
 
-    Methods that ask the cluster raise VolumeBusy if it does not answer or refuses; the caller tries again later.
+    `containers` returns the last known states of this node's containers. Methods that contact the cluster raise
+    VolumeBusy if it does not respond or refuses; the caller retries later.
     """
 
     def __init__(
@@ -82,14 +85,15 @@ class AnonymousVolumes:
     # -- new containers
 
     def claimed(self, task_id: str) -> list[AnonymousMount]:
-        """The anonymous volumes that the containers of the replica have got so far."""
+        """Return the anonymous volumes allocated so far to the replica's containers."""
         task = self._replica(task_id)
         return [] if task is None else list_anonymous_mounts(self._fsm.state, task)
 
     async def claim(self, container_id: str, image_paths: Sequence[str]) -> None:
-        """Get the volumes of a container whose image has `image_paths` as `VOLUME`. `claimed` then has them.
+        """Allocate a container's anonymous volumes, which `claimed` then returns.
 
-        A container without any, in a slot without any, costs no request.
+        `image_paths` are the image's `VOLUME` paths. No request is made if neither the container nor its replica slot
+        has anonymous volumes.
         """
         state, task, name = self._fsm.state, self._replica(container_id), labels.name_beside(container_id)
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
@@ -100,7 +104,7 @@ class AnonymousVolumes:
             if self._paths(container_id).issuperset(paths):
                 return
             if not self._has_adopted:
-                # The predecessor may be here, with data that the cluster does not know yet.
+                # The predecessor may be on this node, with data that the cluster does not know about yet.
                 await self._adopt_all()
         elif slot is None or all(mount.container != name for mount in slot.used):
             return
@@ -109,9 +113,9 @@ class AnonymousVolumes:
             raise VolumeBusy("its anonymous volumes are on another node, where its replacement starts")
 
     async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: Waiting) -> None:
-        """Wait until those of `volumes` that were adopted have their data.
+        """Wait until the data of any adopted volumes among `volumes` has been copied into them.
 
-        Raises VolumeBusy if the task is no longer wanted, or if the data cannot be copied.
+        Raises VolumeBusy if the task should no longer run, or if the data cannot be copied.
         """
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
@@ -137,8 +141,9 @@ class AnonymousVolumes:
     async def before_removal(self, container: ContainerState) -> bool:
         """Adopt the data of a container that is about to be removed.
 
-        Returns whether the engine may delete the container's unnamed volumes with it: they hold no data, or data that
-        is by definition that of one container, as for jobs and with `image_volumes: discard`.
+        Returns whether the engine may delete the container's unnamed volumes along with it. It may if they hold no
+        data, or if their data belongs to that one container by definition, as for jobs and with `image_volumes:
+        discard`.
         """
         await self._adopt(container)
         if not container.image_volumes:
@@ -154,28 +159,31 @@ class AnonymousVolumes:
         return False
 
     def note_start(self, container: ContainerState) -> None:
-        """Note a started container, which may have been created just before the cluster's feature level was raised."""
+        """Schedule adoption for a started container that has volumes known only to the engine.
+
+        Such a container may have been created just before the cluster's feature level was raised.
+        """
         task = self._replica(container.labels.get(labels.TASK, "")) if container.image_volumes else None
         if task is not None and keeps_image_volumes(self._fsm.state.specs[task.app, task.revision]):
             self._due.set()
 
     def note_removal(self) -> None:
-        """Note that a container is gone, whose data may now be copied."""
+        """Schedule pending data copies after a container has been removed."""
         if self._fsm.state.volume_adoptions:
             self._due.set()
 
     def awaits_data(self, volume: str) -> bool:
-        """Whether the data of a volume is still to be copied into it."""
+        """Return whether adopted data still has to be copied into `volume`."""
         return volume in self._fsm.state.volume_adoptions
 
     def is_adopted(self, source: str) -> bool:
-        """Whether a volume of the engine has data that is still to be copied."""
+        """Return whether the engine volume `source` holds adopted data that still has to be copied."""
         return any(adoption.source == source for adoption in self._fsm.state.volume_adoptions.values())
 
     async def run(self, *, pause_s: float) -> None:
         """Adopt volumes and copy their data until cancelled, at least every `pause_s`.
 
-        Call it once the replica of the cluster's state has caught up, and the engine's containers were listed.
+        Call this after the local cluster state has caught up and the engine's containers have been listed.
         """
         index = self._fsm.watch.index
         while self._fsm.state.feature_level < ANONYMOUS_VOLUMES:
@@ -209,7 +217,7 @@ class AnonymousVolumes:
         settings = containers_of(spec).get(name)
         if settings is None:
             return
-        # The anonymous volumes of compose files were scratch directories.
+        # Earlier versions implemented the anonymous volumes of compose files as scratch directories.
         scratch = (mount for mount in scratch_mounts(settings, task.id, name) if mount.source in container.writes)
         found = {**container.image_volumes, **{normal(mount.target): mount.source for mount in scratch}}
         paths = set(anonymous_paths(spec, name, container.image_volumes)) if found else set()
@@ -231,9 +239,9 @@ class AnonymousVolumes:
         return True
 
     async def _copy(self, adoption: VolumeAdoption) -> None:
-        """Copy the data, record that, and only then remove its source."""
+        """Copy an adopted volume's data, record the completion, and only then remove the source volume."""
         name = adoption.volume
-        # The engine may not have answered since the daemon's start, so the known containers are not enough.
+        # The engine may not have responded since the daemon started, so the cached container list is not enough.
         listed = await self._engine.list(self._own, seen=self._containers())
         if any(adoption.source in container.writes for container in listed if labels.TASK in container.labels):
             raise VolumeBusy("a container still uses it")
@@ -257,7 +265,7 @@ class AnonymousVolumes:
         log.info("volume_adopted", volume=name, source=adoption.source)
 
     def _is_unchanged(self, adoption: VolumeAdoption) -> bool:
-        """Whether no user has restored, reset or moved the volume since its adoption."""
+        """Return whether the volume has not been restored, reset or moved since its adoption."""
         copy = find_live_copy(self._fsm.state, adoption.volume, self._node_id)
         return copy is not None and copy.line == adoption.line
 
@@ -265,17 +273,17 @@ class AnonymousVolumes:
         for volume in await self._engine.list_volumes({}):
             if volume.name == adoption.source:
                 return volume
-        argument = adoption.volume  # It has its namespace, as in shop/data, unless the name alone is unique.
+        argument = adoption.volume  # It includes the namespace, as in shop/data, unless the name alone is unique.
         raise VolumeNotFound(f"it was removed; to start empty, `hivemind volume rm --force {argument}`")
 
     def _holder(self, adoption: VolumeAdoption) -> ContainerState | None:
-        """The container that has the data, whether it runs or not: it may be started again."""
+        """Return the container that mounts the source volume, even if stopped, since it may be started again."""
         return next((container for container in self._containers() if adoption.source in container.writes), None)
 
     # -- the cluster
 
     def _replica(self, container_id: str) -> Task | None:
-        """The task of a container, if it is a replica on this node."""
+        """Return the container's task if it is an app replica on this node, otherwise None."""
         task = self._fsm.state.tasks.get(labels.replica_of(container_id))
         return task if task is not None and task.node_id == self._node_id and not task.run else None
 
@@ -284,7 +292,7 @@ class AnonymousVolumes:
         return {mount.path for mount in self.claimed(container_id) if mount.container == name}
 
     async def _record(self, command: AnyCommand) -> None:
-        """Store something about anonymous volumes. Raises VolumeBusy."""
+        """Commit an anonymous volume command to the cluster. Raises VolumeBusy if that fails."""
         attempt = await try_command(self._proposer, command)
         if not attempt.is_answered:
             raise VolumeBusy(f"the cluster has not recorded its anonymous volumes: {attempt.problem}")

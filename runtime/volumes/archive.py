@@ -1,7 +1,7 @@
-"""Packs a directory into a compressed tar, and unpacks it. The functions block, so call them in a worker thread.
+"""Packs a volume's directory into a compressed tar archive, and unpacks it.
 
-`tar_writer` has the format of the tar. It is compressed by gzip (RFC 1952) or zstd (RFC 8878).
-Both have checksums, so that damaged and truncated archives are rejected.
+`tar_writer` defines the tar format. Compression is gzip (RFC 1952) or zstd (RFC 8878). Both have checksums, so damaged
+and truncated archives are rejected. The functions block, so call them in a worker thread.
 """
 
 from __future__ import annotations
@@ -32,12 +32,14 @@ DUMP_MARKS: Mapping[Compression, bytes] = {
     "zstd": b"\x50\x2a\x4d\x18\x0d\0\0\0hivemind-dump",
     "gzip": b"\x1f\x8b\x08\x10\0\0\0\0\0\xffhivemind-dump\0\x03\0" + bytes(8),
 }
-"""What stored dumps begin with: a skippable frame of zstd, and an empty member of gzip with a comment."""
+"""The prefixes that mark stored database dumps: a skippable zstd frame, and an empty gzip member with a comment."""
 INDEX_MARK = b"hivemind-index-1\n"
-"""What the index of an incremental backup begins with, inside its compression."""
+"""The prefix of an incremental backup's index, after decompression."""
 MakeWriter = Callable[[str, Callable[[bytes], object]], TarWriter]
 _PACKED_BYTES = 1024
-"""How much of a zstd frame is decompressed at a time. 4 bytes can stand for 128 KiB of zeros."""
+"""How many compressed zstd bytes are decompressed at a time. Kept small because 4 bytes can expand to 128 KiB of
+zeros.
+"""
 
 
 class ArchiveError(Exception):
@@ -45,7 +47,10 @@ class ArchiveError(Exception):
 
 
 def contents(root: Path) -> VolumeContents:
-    """Count the contents of `root`. Hard links count once in `size_bytes`, and holes and deleted files not at all."""
+    """Return the total size and number of files under `root`.
+
+    Hard links count once in `size_bytes`. Holes in sparse files, and files deleted during the scan, are not counted.
+    """
     size_bytes = files = 0
     seen: set[tuple[int, int]] = set()
     folders = [str(root)]
@@ -73,13 +78,14 @@ def contents(root: Path) -> VolumeContents:
 def write_archive(
     root: Path, write: Callable[[bytes], object], compression: Compression, make_writer: MakeWriter = TarWriter
 ) -> str:
-    """Pack the contents of `root`, and pass the archive to `write` in pieces. Files deleted meanwhile are left out.
+    """Pack the contents of `root`, passing the archive to `write` in chunks.
 
-    Returns a warning about files that shrank meanwhile, which `check_archive` also finds; "" if none did.
+    Files deleted during packing are omitted. Returns a warning about files that shrank during packing, or "" if none
+    did. `check_archive` later returns the same warning.
 
     Raises:
         ArchiveError: `root` was deleted or replaced.
-        OSError: the disk failed. It names the file.
+        OSError: the disk failed. The error names the file.
         Exception: any error of `write`.
     """
     sink = cast(BinaryIO, _Sink(write))
@@ -137,14 +143,14 @@ def read_archive(
 def unpack_tar(
     root: Path, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool] = lambda _: True
 ) -> VolumeContents:
-    """Like `read_archive`, for an uncompressed tar from a reader that detects damage."""
+    """Unpack an uncompressed tar as `read_archive` does. The reader `plain` must detect corruption itself."""
     with translate_archive_errors():
         extract_all(str(root), plain, admit)
     return contents(root)
 
 
 def check_archive(read: IO[bytes]) -> str:
-    """Read an archive to its end, and compare its checksum. Returns the warning of `write_archive`, or "".
+    """Read an archive to its end and verify its checksum. Return the warning from `write_archive`, or "".
 
     Raises ArchiveError, and the errors of `read`.
     """
@@ -156,7 +162,10 @@ def check_archive(read: IO[bytes]) -> str:
 
 
 def walk_archive(plain: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
-    """Yield the members of a decompressed archive, and then read to its checksum. Use `translate_archive_errors`."""
+    """Yield the members of a decompressed archive, and then read to the end so that the checksum is verified.
+
+    Call this inside `translate_archive_errors`.
+    """
     with TarReader(plain) as tar:
         for member in tar.read_members():
             yield tar, member
@@ -166,7 +175,7 @@ def walk_archive(plain: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.Ta
 
 @contextmanager
 def translate_archive_errors() -> Iterator[None]:
-    """Raise the errors of tar and of the decompressors as ArchiveError."""
+    """Re-raise tar and decompression errors as ArchiveError."""
     try:
         yield
     except UnsafeMember as error:
@@ -184,7 +193,7 @@ def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
 
 
 def compress_pieces(pieces: Iterable[bytes], compression: Compression) -> Iterator[bytes]:
-    """Yield the compressed form of `pieces`. Its end follows only if they end without an error."""
+    """Compress a stream of chunks. The trailer is yielded only if `pieces` ends without an error."""
     out = io.BytesIO()
     with open_compressor(out, compression) as packed:
         for piece in pieces:
@@ -197,7 +206,7 @@ def compress_pieces(pieces: Iterable[bytes], compression: Compression) -> Iterat
 
 
 def open_decompressor(ahead: Peekable) -> IO[bytes]:
-    """Detect the compression by the first bytes.
+    """Return a decompressing reader, detecting the format from the first bytes.
 
     Raises:
         ArchiveError: neither gzip nor zstd. A plain tar is rejected, because it has no checksum.
@@ -211,7 +220,7 @@ def open_decompressor(ahead: Peekable) -> IO[bytes]:
 
 
 class _Sink:
-    """Gathers small writes into pieces of PIECE_BYTES or more."""
+    """Buffers small writes into chunks of at least PIECE_BYTES."""
 
     def __init__(self, write: Callable[[bytes], object]) -> None:
         self._write = write
@@ -239,7 +248,7 @@ class _ZstdReader:
         self._plain = bytearray()
 
     def read(self, size: int) -> bytes:
-        """At most `size` bytes; empty at the end. Raises EOFError and zstandard.ZstdError."""
+        """Return up to `size` bytes, or b"" at the end. Raises EOFError or zstandard.ZstdError."""
         while len(self._plain) < size and not self._frame.eof:
             if not self._packed:
                 self._packed = memoryview(self._inner.read(PIECE_BYTES))

@@ -7,14 +7,14 @@ import os
 from collections.abc import Mapping
 
 _OF_MACHINE = ("security.selinux", "security.ima", "security.evm")
-"""Labels and signatures of the machine's own policy. They mean nothing elsewhere."""
+"""Labels and signatures from this machine's security policy. They are meaningless on other machines."""
 OWN = "trusted.hivemind."
-"""Begins the names of Hivemind's own attributes, which are no part of a volume's files."""
+"""The prefix of Hivemind's own attributes, which are not part of a volume's data."""
 _UNSUPPORTED = (errno.ENOTSUP, errno.EPERM, errno.EACCES)
 
 
 def attributes(path: str) -> dict[str, bytes]:
-    """The attributes of a file, or of a symbolic link itself. Those that the daemon may not read are left out.
+    """Return a file's extended attributes, without following symlinks. Unreadable attributes are omitted.
 
     Raises OSError.
     """
@@ -41,9 +41,9 @@ def _names(path: str) -> list[str]:
 
 
 def set_attributes(path: str, given: Mapping[str, bytes]) -> None:
-    """Set the attributes that the file system has and the daemon may set. Raises OSError.
+    """Set extended attributes, skipping any that are unsupported or not permitted. Raises OSError.
 
-    Call it after the owner was set, since that removes the file's capabilities.
+    Call this after setting the owner, since changing the owner clears the file's capabilities.
     """
     for name, value in given.items():
         try:

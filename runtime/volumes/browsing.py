@@ -1,7 +1,7 @@
-"""Lists, reads and writes single files of a volume that containers may use meanwhile. All functions block.
+"""Lists, reads and writes individual files in a volume that containers may be using. All functions block.
 
-Containers can put links anywhere. So each part of a path is opened from the descriptor of its directory, and no link is
-followed, not even one that stays within the volume.
+Containers can place symlinks anywhere. Each path component is therefore opened relative to its parent's descriptor, and
+no symlink is followed, even if it stays within the volume.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
 
 MOST_ENTRIES = 5000
 ABSENT = "none"
-"""The version of a file that does not exist."""
+"""The version string of a file that does not exist."""
 _NAME_BYTES, _PATH_BYTES = 255, 4096
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class FileEntry(Struct, frozen=True, kw_only=True):
-    """A file in a volume.
+    """A directory entry in a volume.
 
     Attributes:
-        name: with U+FFFD for bytes that are no UTF-8. Such a file cannot be opened.
-        modified_s: in Unix seconds.
-        version: changes with the file.
-        target: of a link, which is never followed.
+        name: the file name, with U+FFFD for bytes that are not valid UTF-8. Such a file cannot be opened.
+        modified_s: the modification time, in Unix seconds.
+        version: an opaque string that changes whenever the file does.
+        target: the target of a symbolic link. Links are never followed.
     """
 
     name: str
@@ -47,14 +47,17 @@ class FileEntry(Struct, frozen=True, kw_only=True):
 
 
 class Directory(Struct, frozen=True):
-    """The first MOST_ENTRIES of a directory, of `total`: directories before files, then by name."""
+    """A directory listing, sorted by name with directories first.
+
+    `entries` is limited to the first `MOST_ENTRIES`; `total` counts all entries.
+    """
 
     entries: list[FileEntry]
     total: int
 
 
 def split_path(path: str) -> list[str]:
-    """Return the names in a path from the volume's root. Raises PathRefused."""
+    """Validate a path relative to the volume's root, and return its components. Raises PathRefused."""
     names = [name for name in path.split("/") if name not in ("", ".")]
     encoded = [name.encode(errors="replace") for name in names]
     if ".." in names or "\0" in path or max(map(len, encoded), default=0) > _NAME_BYTES or len(path) > _PATH_BYTES:
@@ -63,7 +66,7 @@ def split_path(path: str) -> list[str]:
 
 
 def list_directory(root: Path, path: str) -> Directory:
-    """Raises PathMissing, PathRefused and OSError."""
+    """List a directory in a volume. Raises PathMissing, PathRefused or OSError."""
     with enter(root, split_path(path)) as folder, os.scandir(folder) as found:
         names = [(not each.is_dir(follow_symlinks=False), each.name) for each in found]
         entries = []
@@ -82,14 +85,15 @@ def open_file(root: Path, path: str) -> IO[bytes]:
 def write_file(
     root: Path, path: str, contents: IO[bytes], *, version: str, in_place: bool, keep: Callable[[], None]
 ) -> FileEntry:
-    """Create or replace a file, once all of `contents` has arrived. It keeps its owner and its permissions.
+    """Create or replace a file once all of `contents` has arrived.
 
-    A new file belongs to the owner of its directory.
+    A replaced file keeps its owner and permissions. A new file belongs to the owner of its directory.
 
     Args:
-        version: the one that the present file must have, or ABSENT; "" for any.
-        in_place: whether containers mount the file alone. After a rename, they would go on with the old one.
-        keep: is called before a file is replaced.
+        version: the version that the existing file must have, ABSENT if it must not exist, or "" for any.
+        in_place: overwrite the file instead of renaming over it. Needed if containers mount this single file, since
+            they would keep seeing the old file after a rename.
+        keep: called before an existing file is replaced.
 
     Raises PathMissing, PathRefused, VolumeBusy and OSError.
     """
@@ -128,7 +132,7 @@ def _overwrite(descriptor: int, new: IO[bytes]) -> None:
 
 @contextmanager
 def enter(root: Path, names: list[str]) -> Iterator[int]:
-    """Yield the descriptor of a directory."""
+    """Open the directory at the components `names` under `root` without following symlinks; yield its descriptor."""
     folder = os.open(root, _DIRECTORY & ~os.O_NOFOLLOW)
     try:
         for depth, name in enumerate(names, 1):
@@ -148,7 +152,7 @@ def enter(root: Path, names: list[str]) -> Iterator[int]:
 
 @contextmanager
 def _enter_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
-    """Yield the descriptor of a file's directory, and its name."""
+    """Yield the descriptor of a file's parent directory, and the file's name."""
     if not (names := split_path(path)):
         raise PathRefused("path: expected the path of a file, got the volume's root")
     with enter(root, names[:-1]) as folder:
@@ -156,7 +160,10 @@ def _enter_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
 
 
 def open_regular(folder: int, name: str, path: str, flags: int) -> int:
-    """Opening a device or a pipe has effects, so the file is examined first, by a descriptor that opens nothing."""
+    """Open a regular file and return its descriptor.
+
+    Opening a device or a pipe has side effects, so the file type is first checked through an `O_PATH` descriptor.
+    """
     try:
         handle = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)
     except FileNotFoundError:
@@ -174,7 +181,7 @@ def _require_regular(status: os.stat_result, path: str) -> None:
 
 
 def _check_version(folder: int, name: str, path: str, version: str) -> os.stat_result | None:
-    """Return the status of the file; None if there is none."""
+    """Return the file's status, or None if it is missing. Raise VolumeBusy if it does not match `version`."""
     try:
         status = os.lstat(name, dir_fd=folder)
     except FileNotFoundError:

@@ -1,7 +1,8 @@
-"""Keeps the cluster's records of copies in step with this node's engine, and removes the copies that are discarded.
+"""Syncs the cluster's records of volume copies with this node's engine, and deletes discarded copies.
 
-Data is removed only on an order in the state (`DiscardedCopy`). That the state lacks a volume, or has it on another
-node, is no order: such a copy is reported, and kept until a user decides.
+A copy is a volume's data on one node. Data is deleted only when the cluster state explicitly requests it
+(`DiscardedCopy`). A volume that is missing from the state, or recorded on another node, is no reason to delete: such a
+copy is reported, and retained until a user decides.
 """
 
 from __future__ import annotations
@@ -37,22 +38,23 @@ from runtime.volumes.uses import ALIVE
 log = structlog.get_logger()
 
 SETTLE_S = 60.0
-"""How long a copy that was filled here may lack a record before it is reported as kept. This node may apply the entry
-with the record later than the node that proposed it, or a new leader may commit it after the proposer gave up."""
+"""How long a newly filled copy may lack a record before it is reported as retained. This node may apply the record's
+log entry later than the proposing node, or a new leader may commit it after the proposer gave up.
+"""
 _PER_REPORT = 200
 
 
 def records_of(state: State) -> dict[str, object]:
-    """Return the parts of the state that the cleaner follows, by name."""
+    """Return the state tables that the cleaner watches, by name."""
     return state.select("volumes", "live_copies", "kept_copies", "discarded_copies", "cluster", "removed_nodes")
 
 
 class VolumeCleaner:
-    """Reports this node's copies, and removes the discarded ones.
+    """Reports this node's volume copies to the cluster, and deletes discarded ones.
 
     Attributes:
-        in_use: by volume, how many operations read or replace its data. A volume that is deleted during its backup
-            stays until the end, as the backup would otherwise lack files.
+        in_use: the number of operations that are reading or replacing each volume's data. A volume deleted during its
+            backup is retained until the backup ends, which would otherwise miss files.
     """
 
     def __init__(self, engine: Engine, provider: VolumeProvider, proposer: Proposer) -> None:
@@ -69,17 +71,18 @@ class VolumeCleaner:
         self._legacy: dict[str, Volume] = {}
 
     def filling(self, engine_name: str) -> None:
-        """Note that a new copy is being filled, which has no record yet."""
+        """Record that a new copy, which the cluster does not know yet, is being filled with data."""
         self._filled_until_s[engine_name] = float("inf")
 
     def filled(self, engine_name: str) -> None:
-        """Note that the filling has ended. Without a record, the copy is reported as kept after SETTLE_S."""
+        """Record that filling has ended. If still unrecorded after SETTLE_S, the copy is reported as retained."""
         self._filled_until_s[engine_name] = trio.current_time() + SETTLE_S
 
     async def clean(self) -> None:
-        """Look at the engine once. Call it after changes of the records, and regularly: data may vanish at any time.
+        """Reconcile the engine's volumes with the cluster's records once.
 
-        The replica should have caught up, or the reports are of no use. Raises EngineError.
+        Call this after the records change, and also periodically, since data may vanish at any time. The local cluster
+        state should be up to date, or the reports are useless. Raises EngineError.
         """
         state = self._provider.state()
         await self._remove_mounts_of_servers()
@@ -100,7 +103,7 @@ class VolumeCleaner:
         await self._remove_discarded(findings)
         for claim in findings.claims:
             await try_command(self._proposer, claim)
-        # Before the sizes, which take long to measure.
+        # Report these before the sizes, which are slow to measure.
         for start in range(0, max(len(findings.present), len(findings.absent)), _PER_REPORT):
             part = slice(start, start + _PER_REPORT)
             await try_command(
@@ -109,7 +112,7 @@ class VolumeCleaner:
         await self._report_kept(findings.kept, volumes)
 
     async def _remove_discarded(self, findings: Findings) -> None:
-        """Follow the orders to remove copies, and add the results to `findings`."""
+        """Delete the copies that the cluster has discarded, and add the results to `findings`."""
         for order in findings.discarded:
             if self._provider.state().discarded_copies.get(order.id) != order:
                 continue
@@ -138,7 +141,10 @@ class VolumeCleaner:
                 await try_command(self._proposer, ReportCopies(self._node_id, found=(replace(copy, size=size),)))
 
     async def _size(self, found: VolumeState, *, again: bool) -> CopySize | None:
-        """Measured once, unless a container still writes, as on a machine that has just returned."""
+        """Return a copy's size, measuring it only once unless `again` is set.
+
+        The size is not cached while a container is still writing, as on a machine that has just come back.
+        """
         if found.name in self._sizes and not again:
             return self._sizes[found.name]
         containers = await self._engine.list({})
@@ -149,7 +155,7 @@ class VolumeCleaner:
         return size
 
     async def _remove_mounts_of_servers(self) -> None:
-        """Remove the engine's volumes for deleted NFS and network volumes. They only say what to mount."""
+        """Remove the engine volumes of deleted NFS and network volumes. They hold only mount options, no data."""
         for found in await self._engine.list_volumes(self._own):
             name = found.labels.get(labels.VOLUME)
             if name is not None and found.on_demand:
@@ -158,8 +164,11 @@ class VolumeCleaner:
                     await self._remove(found.name, name)
 
     async def _clean_legacy(self, volumes: Mapping[str, VolumeState]) -> None:
-        """Below feature level 4 the state has no orders. But if a volume that this daemon has seen on its node is gone
-        from the state, a user has deleted it. All other copies stay, and are reported after the upgrade."""
+        """Remove the data of deleted volumes below feature level 4, where the state has no deletion requests.
+
+        If a volume that this daemon has seen on its node disappears from the state, a user has deleted it. All other
+        copies are retained, and reported after the upgrade.
+        """
         seen, present = self._legacy, self._provider.state().volumes
         self._legacy = {name: volume for name, volume in present.items() if volume.node_id == self._node_id}
         for found in volumes.values():
@@ -175,7 +184,7 @@ class VolumeCleaner:
                 self._legacy[name] = seen[name]
 
     async def _remove(self, engine_name: str, name: str) -> bool:
-        """Remove an engine's volume, and return whether it is gone. A container may still have it."""
+        """Remove an engine volume, and return whether it is gone. A container may still be using it."""
         try:
             await self._provider.remove(engine_name)
         except VolumeNotFound:
@@ -192,7 +201,7 @@ class VolumeCleaner:
         return True
 
     async def _tidy(self, state: State, volumes: Mapping[str, VolumeState]) -> None:
-        """Once after each start, for this node's volumes: the daemon may have been killed during a restore."""
+        """Clean up after an interrupted restore, once per volume after each daemon start."""
         self._tidied &= volumes.keys()
         for found in volumes.values():
             name, directory = found.labels[labels.VOLUME], Path(found.path)

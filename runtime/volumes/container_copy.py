@@ -33,7 +33,7 @@ async def fill_volume(
     skipped: Sequence[str],
     labels: Mapping[str, str],
 ) -> None:
-    """Give a volume the files of `archive`, which is that of `path`, with their owners and permissions.
+    """Unpack `archive`, a tar of the container directory `path`, into a volume, keeping owners and modes.
 
     An interrupted copy can be repeated. Paths in `skipped` are left out. `labels` mark the helper container that is
     needed if the daemon cannot reach the engine's directories. Raises EngineError and VolumeError.
@@ -48,12 +48,13 @@ async def fill_volume(
         repack = partial(_repack, source, partial(_move, path, skipped, PLACE.lstrip("/")))
         async with mounting(engine, volume, f"{volume.name}.to", labels) as writer, produce_in_thread(repack) as chunks:
             await engine.write_files(writer, "/", chunks)
-        # The container is about to be removed. This reaches the engine's disk only if it is on this machine.
+        # The container is about to be removed, so flush the copy. This helps only if the engine's disk is on this
+        # machine.
         await trio.to_thread.run_sync(os.sync)
 
 
 def _move(path: str, skipped: Sequence[str], top: str, member: tarfile.TarInfo) -> bool:
-    """Rename the member's top directory to `top`, and return whether the member is wanted."""
+    """Rename the member's top directory to `top`, and return whether to include the member."""
     inner = member.name.partition("/")[2]
     member.name = posixpath.join(top, inner).rstrip("/").removeprefix("./")
     if member.islnk():

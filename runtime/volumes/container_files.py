@@ -1,4 +1,4 @@
-"""Prepares what a container finds in its file system, before it is created and before each start."""
+"""Prepares a container's mounted directories, before it is created and before each start."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from runtime.volumes.scratch_keeper import ScratchKeeper
 def require_safe_mounts(
     engine: Engine, volumes: VolumeProvider, container: Mounting, owner: str, namespace: str
 ) -> None:
-    """Raise InvalidSpec if a member could leave a volume by a `sub_path` of the app or job `owner`."""
+    """Raise InvalidSpec if a `sub_path` mount of a confined app or job, `owner`, could escape its volume."""
     state = volumes.state()
     if not any(mount.sub_path for mount in container.volumes) or not is_confined(state, owner):
         return
@@ -35,9 +35,9 @@ def require_safe_mounts(
 
 
 class ContainerFiles:
-    """All methods take any container of a replica, and raise EngineError.
+    """Prepares the mounted directories for any container of a replica. All methods raise EngineError.
 
-    In both methods, `image` is one that the engine has, and `fs_group` is that of the replica.
+    In both methods, `image` is an image that the engine already has, and `fs_group` is the replica's `fs_group`.
     """
 
     def __init__(self, engine: Engine, volumes: VolumeProvider, scratch: ScratchKeeper) -> None:
@@ -50,16 +50,16 @@ class ContainerFiles:
     ) -> None:
         """Create the directories that the container mounts, before it is created.
 
-        `name` is that of a sidecar or init container; the main container has none.
+        `name` identifies a sidecar or init container, and is empty for the main container.
         """
         await self._make_sub_directories(container, image)
         await self._scratch.provide(container, task_id, image=image, fs_group=fs_group, name=name)
 
     async def before_start(self, container: Mounting, *, image: str, fs_group: int | None = None) -> None:
-        """Let the group write to the volumes, and check the directories in them again.
+        """Grant `fs_group` write access to the volumes, and check their `sub_path` directories again.
 
-        The engine fills an empty volume with the image's files, and sets the owner, when it creates the container. So
-        the group can only be set afterwards.
+        When the engine creates a container, it fills empty volumes with the image's files and sets their owner. The
+        group can therefore only be set afterwards.
         """
         if fs_group is not None:
             for mount in container.volumes:
@@ -82,7 +82,7 @@ class ContainerFiles:
 
 
 async def _make_on_host(volume: Volume, mount: VolumeMount, field: str) -> None:
-    """Create the directory in a volume of type hostpath."""
+    """Create the mount's `sub_path` directory in a volume of type hostpath."""
     if volume.path is None or mount.sub_path is None:
         raise InvalidSpec(f"{field}: volume {volume.name!r} is empty at each start, so it has no directories")
     try:

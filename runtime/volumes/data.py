@@ -1,6 +1,7 @@
-"""Usage, backup, restore and copy of this node's volumes.
+"""Operations on the data of this node's volumes: measuring usage, backup, restore, copy and file access.
 
-Volumes in the storage pool are copied and read through snapshots. All others are read one file after the other.
+Volumes in the btrfs storage pool are copied and read through snapshots. Other volumes are read file by file. A volume's
+live copy is the data that containers mount; a node may also retain older copies.
 """
 
 from __future__ import annotations
@@ -59,14 +60,14 @@ log = structlog.get_logger()
 
 _REMOVAL_TIMEOUT_S = 10.0
 _PATIENCE_S = 30.0
-"""How long a move waits for a restore or a sync while its apps are stopped."""
+"""How long a move, whose apps are already stopped, waits for a restore or a sync to finish."""
 _POLL_S = 0.1
 _QUEUED_PIECES = 4
 _PIECE_BYTES = 64 << 10
 
 
 class VolumeData:
-    """The data of this node's volumes. All methods raise VolumeError or its subclasses."""
+    """Reads and writes the data of this node's volumes. All methods raise VolumeError or its subclasses."""
 
     def __init__(self, engine: Engine, provider: VolumeProvider, cleaner: VolumeCleaner) -> None:
         self._engine = engine
@@ -88,13 +89,13 @@ class VolumeData:
             raise VolumeError(f"the storage pool is not available: {error}") from error
 
     async def locate(self, name: str) -> VolumeState:
-        """The live copy of the volume, whose files this daemon can reach."""
+        """Return the volume's live copy, after checking that the daemon can access its files."""
         found = await self._find(name)
         self._directory(name, found)
         return found
 
     def line(self, name: str) -> str:
-        """The line of the volume's data on this node; see `LiveCopy`."""
+        """Return the lineage ID of the volume's data on this node, or "" if it has none; see `LiveCopy`."""
         copy = find_live_copy(self._provider.state(), name, self._node_id)
         return "" if copy is None else copy.line
 
@@ -108,13 +109,13 @@ class VolumeData:
         kept: str = "",
         make_writer: MakeWriter = TarWriter,
     ) -> AsyncIterator[ArchivePieces]:
-        """An archive of the volume, in pieces. The iterator raises VolumeError if the archive cannot be completed.
+        """Stream an archive of the volume in chunks. The iterator raises VolumeError if the archive is incomplete.
 
         Args:
-            moving: the volume moves to another node, so containers that start meanwhile wait. What they wrote here
-                would be lost.
-            kept: the engine's name of a kept copy, which is read in place of the live one.
-            make_writer: for a backup that leaves out what an earlier one has.
+            moving: the volume is moving to another node. Containers that start in the meantime wait, since their writes
+                here would be lost.
+            kept: the engine name of a retained copy to read instead of the live copy.
+            make_writer: a custom tar writer, used by incremental backups to omit unchanged data.
         """
         uses = self._provider.uses
         async with AsyncExitStack() as stack:
@@ -125,7 +126,7 @@ class VolumeData:
             found = await self._find(name, kept)
 
             async def finish() -> None:
-                # Files that vanish are left out of an archive, so it would look complete.
+                # Check that the copy still exists. Vanished files are omitted, so the archive would look complete.
                 await self._find(name, found.name)
                 if moving and pieces.warning:
                     raise VolumeBusy(f"a program on node {self._node_id} still writes to volume {name!r}")
@@ -154,7 +155,10 @@ class VolumeData:
 
     @asynccontextmanager
     async def reading(self, name: str) -> AsyncIterator[tuple[VolumeState, Path | None]]:
-        """Yield the live copy, which stays meanwhile, and a temporary directory if snapshots of it can be taken."""
+        """Yield the live copy, protected from deletion, and a directory for temporary snapshots of it.
+
+        The directory is None if snapshots cannot be taken.
+        """
         with self._reading(name):
             found, pool = await self.locate(name), self._provider.pool
             with disk_errors(name):
@@ -163,7 +167,7 @@ class VolumeData:
 
     @asynccontextmanager
     async def _freezing(self, name: str, subvolume: Path) -> AsyncIterator[Path]:
-        """Yield a snapshot of a pooled volume, and delete it afterwards. After a crash, the next daemon does."""
+        """Yield a temporary snapshot of a pooled volume. After a crash, the next daemon deletes the snapshot."""
         assert self._provider.pool is not None
         snapshot = self._provider.pool.root / "tmp" / f"backup-{secrets.token_hex(8)}"
         with disk_errors(name):
@@ -180,9 +184,9 @@ class VolumeData:
 
     @asynccontextmanager
     async def holding_still(self, name: str) -> AsyncIterator[None]:
-        """Keep containers, restores and syncs from beginning to change the volume, which a move is about to read.
+        """Block new containers, restores and syncs from changing the volume while a move reads it.
 
-        Containers that run already go on, and so do backups.
+        Containers that are already running continue, and so do backups.
         """
         uses = self._provider.uses
         with trio.move_on_after(_PATIENCE_S):
@@ -194,9 +198,10 @@ class VolumeData:
             yield
 
     async def restore(self, name: str, pieces: AsyncIterator[bytes], base: bytes | None = None) -> ArrivedData:
-        """Give the volume the contents of an archive, or change nothing if that fails.
+        """Replace the volume's contents with an archive. On failure, nothing changes.
 
-        The contents go to a new copy, so the present data stays whole. `base` is the record of their last sync.
+        The archive is unpacked into a new copy, so the current data stays intact. `base` is the folder sync record that
+        belongs to the archived contents.
         """
         async with self._replacing(name), self._target(name, like=name) as (directory, new):
             with disk_errors(name):
@@ -209,13 +214,13 @@ class VolumeData:
     async def drafting(
         self, name: str, like: str, *, is_clone: bool = False, is_kept: bool = True
     ) -> AsyncIterator[VolumeState]:
-        """Yield a new copy for `name` with the settings of the volume `like`, whose containers may run meanwhile.
+        """Yield a new copy for volume `name`, with the settings of volume `like`, whose containers may keep running.
 
-        It is removed if the block fails. Otherwise the caller must have the cluster record it.
+        The copy is removed if the block fails. Otherwise the caller must record it in the cluster.
 
         Args:
-            is_clone: whether it begins as a snapshot of `like`, and not empty.
-            is_kept: False to remove it in any case.
+            is_clone: start from a snapshot of `like` instead of an empty directory.
+            is_kept: if False, remove the copy even on success.
         """
         source = await self.locate(like) if is_clone else None
         if source is not None and not await _fits_snapshot(like, source):
@@ -238,10 +243,11 @@ class VolumeData:
     async def staging(
         self, name: str, engine_name: str, origin: str, is_resumable: Callable[[Path], bool] | None = None
     ) -> AsyncIterator[tuple[VolumeState, bool]]:
-        """Yield the new copy `engine_name` of a restore, and whether it is a snapshot of the volume `origin`.
+        """Yield the staging copy `engine_name` for a restore, and whether it is a snapshot of the volume `origin`.
 
-        Otherwise it is empty, or as an earlier attempt has left it. It is durable after the block. If that fails, it
-        is removed, unless it `is_resumable`; then the end of the restore discards it.
+        If it is not a snapshot, it is empty or contains the data from an earlier attempt. It is synced to disk after
+        the block. If the block fails, the copy is removed unless `is_resumable` accepts it, in which case it is
+        discarded when the restore ends.
         """
         source = await self.locate(origin) if origin and is_pooled(engine_name) else None
         is_snapshot = source is not None and await _fits_snapshot(origin, source)
@@ -268,30 +274,31 @@ class VolumeData:
         return (copies or {}).get(engine_name)
 
     async def copy_files(self, source: str, copy: VolumeState) -> None:
-        """Give an empty copy from `staging` the files of a volume."""
+        """Copy the files of volume `source` into an empty copy created by `staging`."""
         with self._reading(source), disk_errors(source):
             found = await self.locate(source)
             await trio.to_thread.run_sync(copy_contents, Path(found.path), Path(copy.path))
             await trio.to_thread.run_sync(write_base, Path(copy.path), await self.read_sync_base(source))
 
     async def unpack(self, name: str, copy: VolumeState, pieces: AsyncIterator[bytes]) -> None:
-        """Give an empty copy from `drafting` the contents of an archive."""
+        """Unpack an archive into an empty copy created by `drafting`."""
         with disk_errors(name):
             read = cast(IO[bytes], ThreadReader(pieces))
             await trio.to_thread.run_sync(read_archive, self._directory(name, copy), read)
 
     @asynccontextmanager
     async def holding_unused(self, name: str) -> AsyncIterator[VolumeState]:
-        """Yield the live copy, which no container uses or begins to use within the block."""
+        """Yield the live copy, ensuring that no container uses it for the duration of the block."""
         async with self.holding_still(name):
             await self._provider.uses.refuse_users(name)
             yield await self.locate(name)
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
-        """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
+        """Apply the edits from a client's folder to the volume, which may be in use. See `folder_sync`."""
         async with self._guarding(name, is_write=not dry_run) as (directory, guard):
             read, volume = cast(IO[bytes], ThreadReader(pieces)), self._provider.find(name)
-            # If a clock was ahead, what containers have written would seem older than the volume.
+            # If the creation time came from a clock that was ahead, containers' writes would seem older than the
+            # volume.
             is_dated = volume is not None and volume.created_at_s <= clock.now_s() + TOLERANCE_S
             created_at_s = volume.created_at_s if volume is not None and is_dated else 0.0
             return await trio.to_thread.run_sync(
@@ -299,7 +306,7 @@ class VolumeData:
             )
 
     async def undo_sync(self, name: str, pieces: AsyncIterator[bytes]) -> None:
-        """Revert a sync with the archive of its partial copy. The volume's containers are replaced."""
+        """Roll back a folder sync from an archive of the files that it replaced. This recreates the containers."""
         async with self._guarding(name, is_write=True) as (directory, guard):
 
             def undo() -> None:
@@ -338,7 +345,7 @@ class VolumeData:
 
     @asynccontextmanager
     async def read_file(self, name: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield the contents of a file in pieces, up to the size that it has now."""
+        """Stream a file's contents in chunks, up to the file's current size."""
         with self._reading(name), disk_errors(name):
             directory = self._directory(name, await self._find(name))
             file = await trio.to_thread.run_sync(browsing.open_file, directory, path)
@@ -355,7 +362,10 @@ class VolumeData:
     async def write_file(
         self, name: str, path: str, pieces: AsyncIterator[bytes], *, version: str, in_place: bool
     ) -> tuple[browsing.FileEntry, str]:
-        """Return the file as `browsing.write_file` does, and what has become of the one that it replaces."""
+        """Write a file with `browsing.write_file`, and return its entry and a message for the user.
+
+        The message says whether the replaced data was retained.
+        """
         remark = ""
 
         def keep() -> None:
@@ -369,7 +379,7 @@ class VolumeData:
 
     @asynccontextmanager
     async def editing(self, name: str) -> AsyncIterator[Path]:
-        """Yield the directory of the volume, to write single files while containers may use it."""
+        """Yield the volume's directory for writing individual files while containers may be using it."""
         if self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
         with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
@@ -378,17 +388,17 @@ class VolumeData:
             yield directory
 
     async def report_reversion(self, name: str, evidence: str) -> None:
-        """Tell the cluster that this node's disk went back to an earlier state, as volume `name` shows."""
+        """Report to the cluster that this node's disk reverted to an earlier state, as detected on volume `name`."""
         await self._provider.record(name, ReportReversion(self._node_id, evidence))
 
     async def read_sync_base(self, name: str) -> bytes | None:
-        """Return the record of the last sync of the volume's folder; None if it has had none."""
+        """Return the record of the volume's last folder sync, or None if it was never synced."""
         directory = self._directory(name, await self._find(name))
         with disk_errors(name):
             return await trio.to_thread.run_sync(read_base, directory)
 
     async def explain_lack(self, name: str) -> str:
-        """Return why the volume's data cannot be kept before a dump is loaded; "" if it can."""
+        """Return why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
         found = await self._find(name)
         try:
             self._directory(name, found)
@@ -398,13 +408,16 @@ class VolumeData:
             return await self._undo_copies.explain_lack(found, is_load=True)
 
     async def keep(self, name: str, cause: str) -> str:
-        """Copy the volume, which containers may use, so that `cause` can be undone. Returns the kept copy's id."""
+        """Make an undo copy of the volume, which may be in use, and return the copy's ID.
+
+        `cause` describes the operation that the copy can undo.
+        """
         return copy_id((await self._keep(name, cause, is_sync=False)).name)
 
     async def _keep(
         self, name: str, cause: str, *, is_sync: bool, fill: Callable[[Path], None] | None = None
     ) -> VolumeState:
-        """See `folder_guard.Keep`."""
+        """Create and record a full or partial undo copy; see `folder_guard.Keep`."""
         found = await self._find(name)
         new = self._provider.new_name(name, pooled=is_pooled(found.name) and fill is None)
         with self._reading(name):
@@ -419,7 +432,7 @@ class VolumeData:
         return await self._find(name, new)
 
     async def copy(self, source: str, name: str) -> ArrivedData:
-        """Give `name` a new copy with the contents of `source`, which is also on this node."""
+        """Create a new copy of volume `name` with the contents of volume `source`, which is on the same node."""
         found, snapshot = await self._find(source), self._provider.find(source)
         origin = self._directory(source, found)
         like = name if snapshot is not None and snapshot.is_snapshot_of(name) else source
@@ -438,7 +451,7 @@ class VolumeData:
         return ArrivedData(done.size_bytes, done.files, new)
 
     async def _clone(self, source: str, subvolume: Path, name: str, like: str) -> ArrivedData:
-        """Give `name` a new copy that is a snapshot of the subvolume of `source`."""
+        """Create a new copy of volume `name` as a snapshot of the subvolume of `source`."""
         new = self._provider.new_name(name, pooled=True)
         async with self._replacing(name, source), self._filling(name, new):
             with self._engine_errors():
@@ -448,7 +461,7 @@ class VolumeData:
         return ArrivedData(done.size_bytes, done.files, new)
 
     async def _find(self, name: str, engine_name: str = "") -> VolumeState:
-        """The live copy of the volume, or the copy `engine_name`."""
+        """Return the copy `engine_name` if given, otherwise the volume's live copy."""
         with self._engine_errors():
             if engine_name:
                 found = await self._provider.find_copy(engine_name)
@@ -464,9 +477,9 @@ class VolumeData:
 
     @asynccontextmanager
     async def _target(self, name: str, *, like: str) -> AsyncIterator[tuple[Path, str]]:
-        """Yield the directory to fill, and the engine's name of its new copy.
+        """Yield the directory to fill, and the engine name of the new copy.
 
-        Below feature level 4 the name is "": a node has only one copy for each volume, whose contents are replaced.
+        Below feature level 4, the name is "": a node then has only one copy per volume, whose contents are replaced.
         """
         if not records_copies(self._provider.state()):
             volume = self._provider.find(name)
@@ -483,7 +496,7 @@ class VolumeData:
             yield self._directory(name, found), new
 
     def _goes_to_pool(self, name: str, like: str) -> bool:
-        """Whether a new copy is in the pool. A clone, which the state does not have yet, is where its source is."""
+        """Return whether a new copy belongs in the storage pool. An unrecorded clone follows its source."""
         state = self._provider.state()
         is_wanted = is_in_pool(state, like) or (name in state.volumes and belongs_in_pool(state, name))
         return is_wanted and can_have_pool(state, self._node_id)
@@ -492,7 +505,7 @@ class VolumeData:
     async def _filling(
         self, name: str, engine_name: str, is_kept: Callable[[], bool] = lambda: False
     ) -> AsyncIterator[None]:
-        """Enter this context to create and fill a new copy. It is removed if that fails, unless it `is_kept`."""
+        """Wrap the creation and filling of a new copy. On failure, remove it unless `is_kept` returns true."""
         self._cleaner.filling(engine_name)
         try:
             yield
@@ -504,7 +517,10 @@ class VolumeData:
             self._cleaner.filled(engine_name)
 
     async def _refuse_stale(self, name: str, found: VolumeState | None) -> None:
-        """Below feature level 4 a node has one copy for each name, so new data would overwrite an earlier copy."""
+        """Raise VolumeBusy if this node has a non-empty earlier copy of the volume.
+
+        Below feature level 4, a node has one copy per name, so new data would overwrite the earlier copy.
+        """
         if found is not None:
             with disk_errors(name):
                 if await trio.to_thread.run_sync(os.listdir, self._directory(name, found)):
@@ -541,7 +557,10 @@ class VolumeData:
 
     @contextmanager
     def _reading(self, name: str) -> Iterator[None]:
-        """Several may read at a time: a slow download of a backup must not keep the scheduled one waiting."""
+        """Hold a shared read lock on the volume.
+
+        Readers can overlap, so that a slow backup download does not delay a scheduled backup.
+        """
         if name in self._changing:
             raise VolumeBusy(f"volume {name!r} is being restored")
         self._cleaner.in_use[name] += 1
@@ -574,7 +593,7 @@ class VolumeData:
 
 
 async def _fits_snapshot(name: str, found: VolumeState) -> bool:
-    """Whether a snapshot of the copy can be taken, and would have all its files."""
+    """Return whether a snapshot of the copy can be taken and would include all of its files."""
     if not is_pooled(found.name):
         return False
     with disk_errors(name):
@@ -585,7 +604,10 @@ async def _fits_snapshot(name: str, found: VolumeState) -> bool:
 
 
 def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
-    """Return False if btrfs has made the pool read-only. Nothing changes then, and a backup is needed all the more."""
+    """Take a read-only snapshot, or return False if btrfs has made the pool read-only.
+
+    A read-only pool cannot change, so it can be read directly, and it needs a backup all the more.
+    """
     try:
         btrfs.snapshot(subvolume, snapshot, read_only=True)
     except OSError as error:
@@ -596,10 +618,11 @@ def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
 
 
 class ArchivePieces(AsyncIterator[bytes]):
-    """The pieces of an archive. A worker thread packs them, at most a few pieces ahead of the reader.
+    """Iterates over the chunks of an archive that a worker thread packs, staying a few chunks ahead.
 
-    `finish` is called after the last piece is packed. If it raises VolumeError, the archive is incomplete.
-    After the last piece, `warning` is that of `write_archive`. `is_snapshot`: whether all files are of one instant.
+    `finish` is called after the last chunk is packed. If it raises VolumeError, the archive is incomplete. After the
+    last chunk, `warning` holds the warning from `write_archive`. `is_snapshot` says whether all files are from the same
+    instant.
     """
 
     def __init__(

@@ -1,8 +1,12 @@
-"""Replaces a volume's directory atomically. The functions block, so call them in a worker thread.
+"""Replaces the contents of a volume's directory atomically.
 
-The new directory is filled beside the old one, and then exchanged with it (renameat2(2), RENAME_EXCHANGE). So a crash
-leaves the volume with either its old or its new contents, never a mixture. A directory with a quota of its own cannot
-be exchanged. It is overwritten after its contents were copied aside, and `undo_interrupted` returns them after a crash.
+The new directory is filled next to the old one, and the two are then swapped (renameat2(2), RENAME_EXCHANGE). A crash
+therefore leaves the volume with either its old or its new contents, never a mixture.
+
+A directory with its own quota cannot be swapped. Its contents are copied aside before it is overwritten, and
+`undo_interrupted` restores them after a crash.
+
+The functions block, so call them in a worker thread.
 """
 
 from __future__ import annotations
@@ -25,9 +29,9 @@ from runtime.volumes.tree_copy import TreeCopy, describe
 T = TypeVar("T")
 _PREFIX = ".hivemind-new-"
 _UNDO = ".hivemind-undo"
-"""A complete copy of the old contents. While it exists, the directory may be a mixture."""
+"""Directory with a complete copy of the old contents. While it exists, the volume may mix old and new files."""
 _BEFORE = ".hivemind-before-"
-"""Such copies of earlier versions, which may be incomplete. They stay until the directory is replaced again."""
+"""Prefix of undo copies made by earlier versions, which may be incomplete. They stay until the next replacement."""
 _AT_FDCWD = -100
 _RENAME_EXCHANGE = 2
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -42,7 +46,7 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     undo_interrupted(directory)
     new = _new_like(directory)
     try:
-        # Archives that others made may have no entry for the directory itself.
+        # Third-party archives may have no entry for the root directory itself.
         describe(str(new), directory.stat(), {})
         result = fill(new)
         # Write the new contents to disk before they replace the old ones.
@@ -55,12 +59,12 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
 
 
 def is_interrupted(directory: Path) -> bool:
-    """Whether `directory` may be a mixture of old and new contents. Quick enough for the event loop."""
+    """Return whether `directory` may mix old and new contents. Fast enough to call from the event loop."""
     return os.path.exists(directory.parent / _UNDO)
 
 
 def undo_interrupted(directory: Path) -> None:
-    """Bring the old contents back if a daemon was killed while it copied new ones over them. Raises OSError.
+    """Restore the old contents if a daemon was killed while overwriting them. Raises OSError.
 
     Call it before anything reads or mounts `directory`.
     """
@@ -71,7 +75,10 @@ def undo_interrupted(directory: Path) -> None:
 
 
 def remove_left_over(directory: Path) -> None:
-    """Remove what a killed daemon left beside a volume's directory, which may be as large as the volume. OSError."""
+    """Delete temporary directories that a killed daemon left next to a volume's directory.
+
+    They may be as large as the volume. Raises OSError.
+    """
     for left_over in directory.parent.glob(f"{_PREFIX}*"):
         _remove(left_over)
 
@@ -82,7 +89,7 @@ def staging_beside(directory: Path) -> Iterator[Path]:
     remove_left_over(directory)
     private = _new_beside(directory)
     try:
-        # One level down, because an archive sets the owner and the permissions of the directory that it is put into.
+        # Use a subdirectory, because unpacking an archive sets the owner and permissions of its target directory.
         (private / "files").mkdir()
         yield private / "files"
     finally:
@@ -90,9 +97,9 @@ def staging_beside(directory: Path) -> Iterator[Path]:
 
 
 def copy_contents(source: Path, target: Path) -> None:
-    """Copy into an empty directory all but sockets, as archives do, with everything that archives keep.
+    """Copy the contents of `source` into the empty directory `target`, preserving the same metadata as archives.
 
-    Files deleted meanwhile are left out. Raises OSError.
+    Sockets, and files deleted during the copy, are skipped. Raises OSError.
     """
     TreeCopy(source, target, quiet_s=None).update()
 
@@ -108,7 +115,7 @@ def _take_place(new: Path, directory: Path) -> None:
 
 
 def _copy_over(new: Path, directory: Path) -> None:
-    """Replace the contents of `directory` by copies. If that fails, such as for a full quota, the old ones return."""
+    """Overwrite `directory` with a copy of `new`. On failure, such as a full quota, restore the old contents."""
     before = _new_beside(directory)
     try:
         copy_contents(directory, before)
@@ -140,7 +147,7 @@ def _undo(directory: Path) -> None:
 
 
 def _drop_undo(directory: Path) -> None:
-    """Rename it first: half of the old contents must never return."""
+    """Delete the undo copy, renaming it first so that a partly deleted copy is never restored."""
     dropped = (directory.parent / _UNDO).rename(_name_beside(directory))
     durable.sync_directory(directory.parent)
     remove_tree(dropped)
@@ -157,7 +164,7 @@ def _new_beside(directory: Path) -> Path:
 
 
 def _new_like(directory: Path) -> Path:
-    """A subvolume of the pool must stay one, with its limit."""
+    """Create an empty sibling of `directory`. For a btrfs subvolume, create a subvolume with the same limit."""
     if not btrfs.is_subvolume(directory):
         return _new_beside(directory)
     new = _name_beside(directory)
@@ -180,7 +187,7 @@ def _remove(path: Path) -> None:
 
 @contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Keep other threads from undoing a replacement that is under way, or that is being undone."""
+    """Hold a lock that keeps other threads from undoing a replacement or an undo that is in progress."""
     descriptor = os.open(directory.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -1,4 +1,4 @@
-"""Raises the errors of disks and archives as those of a volume."""
+"""Translates disk and archive errors into volume errors."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 @contextmanager
 def disk_errors(name: str) -> Iterator[None]:
-    """`name` is that of a volume, or a host path."""
+    """Re-raise OSError and ArchiveError as volume errors that mention `name`, a volume name or a host path."""
     noun = "host path" if name.startswith("/") else "volume"
     try:
         yield

@@ -1,4 +1,4 @@
-"""Copies the files of one volume of the engine into another."""
+"""Copies the files of one container engine volume into another."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _REMOVE_TIMEOUT_S = 10.0
 
 
 async def copy_volume(engine: Engine, source: VolumeState, target: VolumeState, labels: Mapping[str, str]) -> None:
-    """Give `target` the files of `source`, with their owners and permissions. No container may use either.
+    """Copy the files of `source` to `target`, keeping owners and permissions. Neither may be in use.
 
     An interrupted copy can be repeated. `labels` mark the helper containers that are needed if the daemon cannot reach
     the engine's directories. Raises EngineError and OSError.
@@ -34,8 +34,10 @@ async def copy_volume(engine: Engine, source: VolumeState, target: VolumeState, 
 async def copy_through_engine(
     engine: Engine, source: VolumeState, target: VolumeState, labels: Mapping[str, str]
 ) -> None:
-    """Copy as an archive between two containers that never start. One would not do: Docker locks a container while an
-    archive of it is read."""
+    """Copy a volume by streaming an archive between two helper containers that are never started.
+
+    One container is not enough, because Docker locks a container while an archive of it is being read.
+    """
     await engine.ensure_image(HOLDER_IMAGE)
     async with (
         mounting(engine, source, f"{target.name}.from", labels) as reader,
@@ -47,7 +49,7 @@ async def copy_through_engine(
 
 @asynccontextmanager
 async def mounting(engine: Engine, volume: VolumeState, name: str, labels: Mapping[str, str]) -> AsyncIterator[str]:
-    """The id of a container that has the volume at `PLACE`."""
+    """Create a temporary helper container that mounts the volume at `PLACE`, and yield its ID."""
     with suppress(ContainerNotFound):
         await engine.remove(name, force=True)  # The daemon may have been killed during an earlier copy.
     mount = Mount(kind="volume", source=volume.name, target=PLACE, is_scratch=True)

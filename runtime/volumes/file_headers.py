@@ -1,7 +1,7 @@
-"""Encodes and decodes the tar headers of ordinary files, in the same form as `tarfile`.
+"""A fast encoder and decoder for the tar headers of ordinary files, byte-compatible with `tarfile`.
 
-With many small files, `tarfile` spends longer on the headers than the rest of a backup takes. Other members, and files
-with attributes, holes or unusual numbers, are left to it.
+With many small files, `tarfile` spends longer on the headers than the rest of a backup takes. Other member types, and
+files with extended attributes, holes or out-of-range numbers, are still handled by `tarfile`.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import tarfile
 from functools import lru_cache
 
 MOST_BYTES = 12 * tarfile.BLOCKSIZE
-"""Enough for the longest path of Linux."""
+"""Maximum size of a file's headers. It fits the longest path on Linux."""
 _BLOCK = tarfile.BLOCKSIZE
 _END = (bytes(100) + tarfile.POSIX_MAGIC).ljust(_BLOCK - 157, b"\0")
-"""What follows the type of a member without a link, owner names and device numbers."""
+"""The header bytes after the type flag, for a member without a link target, owner names or device numbers."""
 _CONSTANT_SUM = sum(_END) + sum(b" " * 8)
 _RECORDS = re.compile(rb"(?:\d+ mtime=(\d+\.(\d{9}))\n)?(?:\d+ path=(.+)\n)?", re.DOTALL)
 
@@ -31,13 +31,13 @@ def _encode_pax_block(size: int) -> bytes:
 
 
 def _encode_record(text: bytes) -> bytes:
-    """The length of a record includes its own digits."""
+    """Encode a PAX record. Its length prefix includes the prefix's own digits."""
     size = len(text) + 2
     return b"%d %s\n" % (size + len(str(size + len(str(size)))), text)
 
 
 def encode_file_headers(name: str, mode: int, uid: int, gid: int, size: int, mtime_ns: int) -> bytes | None:
-    """Return the headers of a regular file; None if it is not ordinary."""
+    """Return the tar headers of a regular file, or None if it needs `tarfile`."""
     mtime_s, fraction_ns = divmod(mtime_ns, 10**9)
     if (mode | uid | gid) >> 21 or (size | mtime_s) >> 33 or not name.isprintable():
         return None
@@ -50,7 +50,10 @@ def encode_file_headers(name: str, mode: int, uid: int, gid: int, size: int, mti
 
 
 def decode_file_headers(data: bytes, member: tarfile.TarInfo) -> int:
-    """If `data` begins with a result of `encode_file_headers`, fill `member` and return its length; otherwise 0."""
+    """Decode the headers at the start of `data` into `member`, and return their length.
+
+    Returns 0 if `data` does not start with output of `encode_file_headers`.
+    """
     try:
         length = int(data[124:135], 8) if data[156:157] == tarfile.XHDTYPE else 0
         start = length and _BLOCK + length + -length % _BLOCK

@@ -1,4 +1,7 @@
-"""Describes a file for the sync of a folder, in a volume and on the client's machine, which need not have Linux."""
+"""Builds the `Entry` that describes a file when a client's folder is synced to a volume.
+
+It runs both on the node and on the client's machine, which may not be Linux.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,9 @@ from runtime.volumes.folder_plan import Entry
 
 
 def describe_file(name: str, status: os.stat_result, folder: int | None = None, *, is_read: bool = True) -> Entry:
-    """Describe the file whose lstat(2) is `status`. `name` is relative to the descriptor `folder`. Raises OSError.
+    """Return the `Entry` for the file `name`, given its lstat(2) result `status`. Raises OSError.
 
-    Unless `is_read`, a regular file gets no digest.
+    `name` is relative to the directory descriptor `folder`. A regular file is hashed only if `is_read` is true.
     """
     rest = translate_mode(status.st_mode) & 0o777, status.st_uid, status.st_gid
     if stat.S_ISDIR(status.st_mode):

@@ -1,4 +1,7 @@
-"""Protects a volume in use during a sync or its undo: keeps the earlier files, and stops or freezes writers."""
+"""Protects a volume that is in use while a client's folder is synced to it, or while a sync is undone.
+
+It saves the files that will be replaced, and stops or freezes the containers that write to the volume.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +36,14 @@ _DEPLOY = "a deploy of its folder"
 
 class Keep(Protocol):
     async def __call__(self, cause: str, *, is_sync: bool, fill: Callable[[Path], None] | None = None) -> VolumeState:
-        """Create and record a copy for an undo: a whole one, or a partial one that `fill` writes in a thread."""
+        """Create and record an undo copy: a full copy, or a partial one that `fill` writes in a thread."""
 
 
 class FolderGuard:
-    """The `folder_sync.Guard` of one sync or undo of volume `name`, whose live copy is `found`.
+    """Implements `folder_sync.Guard` for one sync or undo of volume `name`, whose live copy is `found`.
 
-    The synchronous methods are for the worker thread. Containers stay stopped or frozen until `stack` is closed. All
-    methods raise VolumeError, EngineError and OSError.
+    Call the synchronous methods from the worker thread. Containers stay stopped or frozen until `stack` is closed. All
+    methods may raise VolumeError, EngineError or OSError.
     """
 
     def __init__(
@@ -68,7 +71,7 @@ class FolderGuard:
             yield remark
 
     def undo(self, partial_copy: Path) -> None:
-        """Revert the sync that has left `partial_copy`, and keep the files that this replaces."""
+        """Roll back the sync that saved `partial_copy`, first saving the files that the rollback replaces."""
         earlier = folder_undo.read_changes(partial_copy)
         trio.from_thread.run(partial(self._stop, with_readers=True))
         volume = VolumeFiles(Path(self._found.path))
@@ -87,9 +90,9 @@ class FolderGuard:
     async def _keep_before(
         self, plan: SyncPlan, changes: Changes, volume: VolumeFiles, is_routine: bool
     ) -> tuple[str, Path | None]:
-        """Return `SyncReport.kept`, and the directory that has the replaced files."""
+        """Save the files about to be replaced. Return the `SyncReport.kept` message and the saved files' directory."""
         state, replaced = self._provider.state(), plan.stores.replaced
-        # The copy of a database counts as a restore, so that routine deploys do not push it out.
+        # A copy that contains a database is recorded like a restore's, so that routine deploys do not evict it.
         keep = partial(
             self._keep, f"{_DEPLOY}, which replaced a database" if replaced else _DEPLOY, is_sync=not replaced
         )
@@ -111,19 +114,22 @@ class FolderGuard:
         return f"the previous data is kept {describe_keeping(state, row)}", files
 
     async def _freeze_writers(self) -> None:
-        """Keep containers from opening an idle store while it has old and new files."""
+        """Freeze the volume's writers, so that they cannot open an idle database while it mixes old and new files."""
         self._stack.enter_context(self._provider.uses.replacing(self._name))
         switches = await trio.to_thread.run_sync(find_switches, await self._engine.list({}), [self._found.name])
         await self._stack.enter_async_context(freeze(switches, LONGEST_FREEZE_S))
 
     async def _stop(self, *, with_readers: bool) -> None:
-        """Have the cluster replace the containers. Their successors start when `stack` is closed or the daemon dies."""
+        """Stop the volume's containers by having the cluster replace them.
+
+        The replacements start when `stack` is closed or the daemon dies.
+        """
         provider, name = self._provider, self._name
         self._stack.enter_context(provider.uses.replacing(name))
         retired: set[str] = set()
         deadline_s = trio.current_time() + STOP_MARGIN_S
         while True:
-            # In this order, no start can end unseen.
+            # Check in this order, so that a container that finishes starting in between is not missed.
             is_starting = provider.uses.is_starting(name)
             users = [each for each in await self._engine.list({}) if self._is_user(each, with_readers=with_readers)]
             if not users and not is_starting:
@@ -149,7 +155,7 @@ class FolderGuard:
         return labels.is_own(container.labels, self._provider.cluster_id, self._provider.node_id)
 
     def _require_replica(self, container: ContainerState) -> str:
-        """Return the id of the container's task. Raises VolumeBusy unless the cluster would start it again."""
+        """Return the container's task ID. Raises VolumeBusy unless the cluster would restart the container."""
         state, name = self._provider.state(), short(self._name)
         if not self._is_own(container):
             raise VolumeBusy(f"container {container.name}, which Hivemind does not manage, writes to volume {name!r}")

@@ -1,8 +1,9 @@
-"""Decides which edits of a client's folder go to the volume that began as its copy. Pure.
+"""Plans the sync of a client's folder to the volume that was created from it. Does no I/O.
 
-Three states of each path are compared, as in a merge: the folder's, the volume's, and the base, which is the folder's
-at the last sync. What a container has changed is replaced only by an order. While one conflict is open, nothing is
-copied: the files may belong together. Files that are known to do so are decided by `folder_store_plan`.
+Each path is compared in a three-way merge of the folder, the volume and the base, which is the folder's state at the
+last sync. A file that a container has changed is replaced only on the user's explicit request. While any conflict is
+unresolved, nothing is copied, because the files may depend on each other. Groups of files that are known to belong
+together, such as databases ("stores"), are planned by `folder_store_plan`.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from consensus.model.mounts import Id
 from runtime.volumes.folder_stores import Store
 
 INDEX = "index.json"
-"""The member of a sync's archive that has the FolderIndex. The others are contents of files, named by their digests."""
+"""The member of a sync archive that holds the FolderIndex. All other members are file contents, named by digest."""
 ROOT = "."
-"""In `FolderIndex.overwrite`: the user has named the folder itself, and not a directory above it."""
+"""Value in `FolderIndex.overwrite` meaning that the user named the folder itself, not a parent directory."""
 _LISTED_STORES = 100
 _LISTED_BYTES = 1024 * 1024
-"""The size of each list in a report, which must fit into a frame of the peer channel."""
+"""Maximum size of each list in a report. The report must fit into one frame of the peer channel."""
 
 
 class Entry(Struct, frozen=True, array_like=True):
@@ -37,13 +38,13 @@ class Entry(Struct, frozen=True, array_like=True):
 
 
 class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A client's folder. All paths are relative to it, and "" stands for the whole folder.
+    """The file listing of a client's folder. All paths are relative to it, and "" means the whole folder.
 
     Attributes:
-        parts: the paths that `entries` describe, with all below them. Others stay as they are.
+        parts: the subtrees that `entries` covers. Other paths are left unchanged.
         read_only: whether all containers mount the volume read-only.
-        overwrite, keep: orders for conflicts at or below these paths: the folder's file counts, or the volume's.
-            A database in use is overwritten only if it is named itself.
+        overwrite, keep: paths at or below which conflicts are resolved in favour of the folder (`overwrite`) or the
+            volume (`keep`). A database in use is overwritten only if it is named explicitly.
     """
 
     entries: dict[str, Entry]
@@ -53,7 +54,7 @@ class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     keep: list[str] = []
 
     def check(self) -> None:
-        """Raise ValueError if a path leads out of the folder or lacks its directory, or an entry cannot be made."""
+        """Raise ValueError if a path escapes the folder or has no parent entry, or if an entry is invalid."""
         for path, entry in self.entries.items():
             if "\0" in path or not {"", ".", ".."}.isdisjoint(path.split("/")):
                 raise ValueError(f"expected a relative path without '..', got {path!r}")
@@ -64,12 +65,12 @@ class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class FolderDatabase(Struct, frozen=True, kw_only=True):
-    """A database in a volume that containers have written to, and that differs in the folder.
+    """A database in a volume that containers have written to, and whose files differ in the client's folder.
 
     Attributes:
-        path: its main file or its directory; "" is the whole folder.
+        path: the database's main file or directory; "" means the whole folder.
         kind: its format, such as SQLite.
-        files: the first ten of the files that the folder has added, changed or lost.
+        files: up to ten of the files that were added, changed or deleted in the folder.
     """
 
     path: str
@@ -78,17 +79,18 @@ class FolderDatabase(Struct, frozen=True, kw_only=True):
 
 
 class SyncReport(Struct, frozen=True, kw_only=True):
-    """What a sync does with the files of a volume, by their relative paths. With conflicts it does nothing.
+    """The changes that a folder sync makes to a volume, by relative path. Any conflict prevents all changes.
 
     Attributes:
-        copied, removed: the edits of the folder.
-        conflicts: the files that differ, and that containers may have changed.
-        left: the files that the folder no longer has, and that stay in the volume.
-        complete: whether the lists have all paths. Each is cut at 1 MiB.
+        copied, removed: the folder's edits that are applied to the volume.
+        conflicts: the files that differ and that containers may have changed.
+        left: the files that were deleted from the folder but stay in the volume.
+        complete: whether the lists include all paths. Each list is truncated at 1 MiB.
         up_to_date: whether a sync would change, record and skip nothing.
-        kept: what has become of the files that were replaced or skipped; "" if there were none.
-        skipped_databases: the databases that stay as they are. They are no conflicts. At most 100 are listed.
-        replaced_databases: those that `overwrite` names. Their writers are stopped first.
+        kept: a message saying what happened to replaced or skipped files; "" if there were none.
+        skipped_databases: the databases that are left unchanged. They do not count as conflicts. At most 100 are
+            listed.
+        replaced_databases: the databases that `overwrite` names. Their writers are stopped first.
     """
 
     copied: list[str]
@@ -103,14 +105,14 @@ class SyncReport(Struct, frozen=True, kw_only=True):
 
 
 class StorePlan(Struct, kw_only=True):
-    """The decisions about the stores that the folder has edited.
+    """The part of a sync plan that covers the stores (databases) that were edited in the folder.
 
     Attributes:
-        paths: all paths of these stores. The other rules leave them alone.
-        base: their part of the next base.
-        owners: the user and group of added files, which the store's program must be able to write.
+        paths: all paths in these stores. The rules for ordinary files ignore them.
+        base: the stores' entries in the next sync's base.
+        owners: the user and group for added files, which the database program must be able to write.
         changed: the stores that the sync changes or adds.
-        idle: those of them that the volume has, and that containers have not written to.
+        idle: the changed stores that exist in the volume and that containers have not written to.
     """
 
     paths: set[str] = set()
@@ -125,7 +127,7 @@ class StorePlan(Struct, kw_only=True):
 
 
 class SyncPlan(Struct, frozen=True, kw_only=True):
-    """The lists are sorted, and mean the same as in SyncReport.
+    """The planned changes of a folder sync. The lists are sorted, and mean the same as in SyncReport.
 
     Attributes:
         modes: the paths whose permissions were edited.
@@ -145,7 +147,7 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
         return not self.conflicts and bool(self.copied or self.removed or self.modes)
 
     def report(self, recorded: Mapping[str, Entry] | None) -> SyncReport:
-        """`recorded` is the base that the volume has."""
+        """Return the report for this plan. `recorded` is the base currently stored for the volume."""
         lists = (sorted({*self.copied, *self.modes}), self.removed, self.conflicts, self.left)
         copied, removed, conflicts, left = cut = tuple(map(_cut, lists))
         return SyncReport(
@@ -168,12 +170,13 @@ def plan_sync(
     created_at_s: float,
     stores: StorePlan,
 ) -> SyncPlan:
-    """Plan a sync.
+    """Plan a sync by comparing the folder, the base and the volume.
 
     Args:
-        base: None if it is not known, as after a restore or a copy by an earlier version.
-        look: returns what the volume has at a path. It is called only for the paths that may have been edited.
-        created_at_s: when the volume was created. The files of its first copy are older.
+        base: the folder's entries at the last sync; None if unknown, as after a restore or a copy made by an earlier
+            version.
+        look: returns the volume's entry at a path. It is called only for paths that may have been edited.
+        created_at_s: when the volume was created. Files from the initial copy are older than this.
     """
     entries = {path: entry for path, entry in index.entries.items() if path not in stores.paths}
     known = {path: entry for path, entry in (base or {}).items() if path not in stores.paths}
@@ -215,10 +218,11 @@ def plan_sync(
 def _plan_removals(
     index: FolderIndex, base: Mapping[str, Entry], look: Callable[[str], Entry | None]
 ) -> tuple[list[str], list[str]]:
-    """Return the paths that the folder has lost: those to remove, and the files that stay until an order.
+    """Split the paths deleted from the folder into those to remove and those to leave in the volume.
 
-    A fresh clone of a project lacks the data that git ignores, and the volume may have its only copy. So files go by
-    themselves only from a read-only folder that has kept half of its size.
+    A fresh clone of a project lacks the data that git ignores, and the volume may hold the only copy. Files are
+    therefore removed automatically only for a read-only folder that still has at least half of its entries. Other
+    removals need the user's explicit request.
     """
     follows = index.read_only and 2 * len(index.entries) >= len(base)
     removed, left = [], []
@@ -243,7 +247,10 @@ def list_parents(path: str) -> list[str]:
 
 
 def is_same(one: Entry | None, other: Entry | None) -> bool:
-    """Compare only the contents: entrypoints change owners and permissions at each start."""
+    """Return whether two entries have the same kind and content.
+
+    Owners and permissions are ignored, because entrypoints change them at each start.
+    """
     if one is None or other is None:
         return one is other
     return (one.kind, one.content) == (other.kind, other.content)

@@ -1,11 +1,14 @@
-"""Decides about each store that a client's folder has edited, as a whole. Pure.
+"""Plans how a folder sync treats each edited store, such as a database, as a single unit. Does no I/O.
 
-idle      the volume's store is as the last sync has left it. It becomes an exact copy of the folder's.
-skipped   containers have written to it, or have it open for writing. None of its files is added, replaced or deleted.
-replaced  `overwrite` names it. It becomes an exact copy of the folder's, once its writers have stopped.
+A store is a group of files that are valid only together. The base is the folder's state at the last sync. Each edited
+store is handled in one of three ways:
 
-A store that containers have written to stays protected, even if the folder gets an identical copy of it: in the base,
-its entries then have the kind `other`, which equals nothing in the volume.
+- idle: the volume's store is unchanged since the last sync. It becomes an exact copy of the folder's.
+- skipped: containers have written to it, or have it open for writing. None of its files is added, replaced or deleted.
+- replaced: `overwrite` names it. It becomes an exact copy of the folder's once its writers have stopped.
+
+A store that containers have written to stays protected even if the folder gets an identical copy of it. Its entries in
+the base then have the kind `other`, which matches nothing in the volume.
 """
 
 from __future__ import annotations
@@ -24,19 +27,19 @@ _LISTED_FILES = 10
 
 
 class VolumeView(Protocol):
-    """The files of a volume. No link is followed."""
+    """Read-only access to a volume's files. Symbolic links are never followed."""
 
     def look(self, path: str) -> Entry | None:
-        """Describe what is at `path`."""
+        """Return the entry at `path`, or None if there is none."""
 
     def peek(self, path: str) -> Entry | None:
-        """Describe it without reading a file: `content` is empty."""
+        """Return the entry at `path` without reading the file, so that `content` is empty."""
 
     def list_names(self, path: str) -> Collection[str]:
-        """Return the names in a directory; none if `path` is no directory."""
+        """Return the names in a directory; empty if `path` is not a directory."""
 
     def read_head(self, path: str) -> bytes | None:
-        """See `StoreFinder`."""
+        """Return the first bytes of a file, or None if there is no such file; see `StoreFinder`."""
 
     def is_open_for_writing(self, paths: Collection[str]) -> bool:
         """Return whether a process has one of the files open for writing."""
@@ -50,7 +53,10 @@ def plan_stores(
     created_at_s: float,
     is_sent: Callable[[Entry], bool] = lambda entry: True,
 ) -> StorePlan:
-    """Plan the stores' part of a sync. `is_sent`: whether the client has sent a file's contents. See `plan_sync`."""
+    """Plan the part of a sync that covers stores; see `plan_sync`.
+
+    `is_sent` returns whether the client has sent a file's contents.
+    """
     return _Planner(index, base, volume, created_at_s, is_sent).run()
 
 
@@ -65,7 +71,7 @@ def walk(list_names: Callable[[str], Collection[str]], top: str) -> Iterator[str
 
 
 def list_members(store: Store, list_names: Callable[[str], Collection[str]]) -> set[str]:
-    """Return the paths of a store that `list_names` knows."""
+    """Return the paths that belong to `store`, listing directories with `list_names`."""
     tops = {path for name in list_names(store.directory) if store.contains(path := join(store.directory, name))}
     parent, name = split(store.directory)
     itself = {store.directory} if store.fills_directory and name in list_names(parent) else set()
@@ -102,7 +108,7 @@ class _Planner:
     def run(self) -> StorePlan:
         edited = sorted(path for path in {*self._entries, *self._base} if self._is_edited(path))
         found = {path: store for path in edited if (store := self._finder.find(path)) is not None}
-        # A file or a link in the place of a directory would delete the stores below it.
+        # Replacing a directory with a file or a link would delete the stores below it.
         covering: dict[Store, set[str]] = defaultdict(set)
         for path in edited:
             if path not in found and path in self._entries and self._entries[path].kind != "directory":
@@ -130,13 +136,13 @@ class _Planner:
             if is_within(path, self._index.parts or [""]) and not self._is_plain_configuration(store, path)
         }
         present = {path: entry for path in paths if (entry := self._volume.peek(path)) is not None}
-        # An empty directory is no database yet.
+        # An empty directory is not a database yet.
         has_data = any(entry.kind != "directory" for entry in present.values())
         is_live = self._is_live(store, paths, present, has_data=has_data)
         edits = sorted(path for path in paths | covering if self._is_edited(path) and self._differs(path))
         is_named = bool(edits) and self._is_named(store)
         if not (is_live or is_named) and not any(path in self._entries for path in edits):
-            # The rules for deleted files apply. They never leave a mixture of old and new files.
+            # The normal rules for deleted files apply. They never leave a mixture of old and new files.
             return
         self._plan.paths |= paths
         names = [split(path)[1] for path in paths if path in self._entries and split(path)[0] == store.directory]
@@ -144,10 +150,10 @@ class _Planner:
         is_safe = not is_live and (store.is_complete(names) or not has_data) and self._are_sent(edits)
         if is_named:
             self._plan.replaced += [described] if has_data else []
-            # Writers change files when they stop, so what is equal now must be sent, too.
+            # Writers change files as they stop, so files that are currently equal must be sent too.
             self._mirror(store, paths, present, paths)
         elif not (is_live or has_data or self._has_base or self._index.read_only):
-            # Containers may have deleted it, as any other file.
+            # Containers may have deleted the store, so treat it like ordinary files.
             self._plan.paths -= paths
         elif is_safe:
             self._plan.idle += [store] if has_data else []
@@ -157,7 +163,10 @@ class _Planner:
             self._skip(store, paths | covering, described)
 
     def _are_sent(self, paths: Collection[str]) -> bool:
-        """A store that was open during the client's dry run may be closed now. The client has then left it out."""
+        """Return whether the client has sent the contents of all files among `paths`.
+
+        The client omits a store that was open during its dry run, although the store may be closed by now.
+        """
         entries = (self._entries[path] for path in paths if path in self._entries)
         return all(self._is_sent(entry) for entry in entries if entry.kind == "file")
 
@@ -184,21 +193,24 @@ class _Planner:
             if self._index.read_only or not has_data:
                 return False
             expected = self._entries
-        # A held entry without content stands for a directory.
+        # A protected entry (kind `other`) without content is a directory.
         known = {path for path in paths if path in expected and expected[path].content}
         if files != known:
             return True
-        # The newest files first: one difference is enough, and a store may be large.
+        # Compare the newest files first: one difference is enough, and a store may be large.
         for path in sorted(files, key=lambda path: -present[path].modified_at_s):
             if not is_same(self._volume.look(path), expected[path]):
                 return True
-        # The WAL of a file that is mounted alone is in the container, where the volume does not show it.
+        # If the database file is mounted on its own, its WAL is inside the container and not visible in the volume.
         is_alone = store.path in self._index.parts and not is_within(store.directory, self._index.parts)
         hides_wal = is_alone and not self._index.read_only and uses_wal(self._volume.read_head(store.path) or b"")
         return self._has_base and bool(files) and (hides_wal or self._volume.is_open_for_writing(files))
 
     def _is_named(self, store: Store) -> bool:
-        """A directory above the store does not count: it is named to resolve conflicts of other files."""
+        """Return whether `overwrite` explicitly names the store.
+
+        A parent directory does not count, since it may be named to resolve conflicts in other files.
+        """
         return any(path == (store.path or ROOT) or store.is_named_by(path) for path in self._index.overwrite)
 
     def _mirror(self, store: Store, paths: set[str], present: Mapping[str, Entry], copied: Collection[str]) -> None:

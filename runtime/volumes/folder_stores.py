@@ -1,7 +1,8 @@
-"""Recognises the stores in a folder: groups of files that are valid only together, such as a database and its WAL.
+"""Detects stores: groups of files that are valid only together, such as a database and its WAL.
 
-Pure. A store of one main file is recognised by that file's first bytes or by its companions, whatever its name. A store
-in a directory is recognised by the names that its program gives to the files there.
+Folder sync uses this to avoid corrupting databases. A store with one main file is detected by that file's magic bytes
+or by its companion files, whatever its name. A directory-based store is detected by the file names that its program
+uses. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -15,17 +16,20 @@ from posixpath import join, split
 from msgspec import Struct
 
 HEAD_BYTES = 512
-"""How much of a file `StoreFinder` needs."""
+"""How many leading bytes of a file `StoreFinder` needs."""
 SQLITE = "SQLite"
 _ALL = "(?s:.*)"
 
 
 class Store(Struct, frozen=True, kw_only=True):
-    """The entries of `directory` whose names match the regular expression `members`, with all that is below them.
+    """A group of files that are valid only together, such as a database.
+
+    It consists of the entries of `directory` whose names match the regular expression `members`, and everything below
+    them.
 
     Attributes:
-        path: what users call the store: its main file, or its directory if that holds nothing else.
-        markers: regular expressions that each match a name in `directory`, unless the store is incomplete.
+        path: the name shown to users: the store's main file, or its directory if that holds nothing else.
+        markers: regular expressions for the essential files. In a complete store, each matches a name in `directory`.
     """
 
     kind: str
@@ -36,7 +40,7 @@ class Store(Struct, frozen=True, kw_only=True):
 
     @property
     def fills_directory(self) -> bool:
-        """Whether the directory itself is a member, with every file in it."""
+        """Whether the store consists of the whole directory."""
         return self.members == _ALL
 
     def contains(self, path: str) -> bool:
@@ -46,7 +50,7 @@ class Store(Struct, frozen=True, kw_only=True):
         return path.startswith(prefix) and bool(re.fullmatch(self.members, path[len(prefix) :].partition("/")[0]))
 
     def is_named_by(self, path: str) -> bool:
-        """Return whether `path` is a file that cannot be anything but a part of this store."""
+        """Return whether `path` is a file that unambiguously identifies this store."""
         directory, name = split(path)
         patterns = self.markers if self.fills_directory else (self.members,)
         return directory == self.directory and any(re.fullmatch(pattern, name) for pattern in patterns)
@@ -56,14 +60,17 @@ class Store(Struct, frozen=True, kw_only=True):
         return _has_markers(self.markers, names)
 
     def is_configuration(self, path: str) -> bool:
-        """Return whether `path` is named like a file that people put into a database's directory, and edit."""
+        """Return whether `path` looks like a hand-edited configuration file in a database's directory."""
         directory, name = split(path)
         is_at_top = directory == self.directory or name.endswith((".conf", ".cnf"))
         return self.fills_directory and is_at_top and bool(_CONFIGURATION.fullmatch(name))
 
 
 class _Layout(Struct, frozen=True):
-    """A directory has this store if each of `markers` matches one of its names. `{stem}` is the same in all."""
+    """A pattern for detecting a directory-based store: each of `markers` must match a name in the directory.
+
+    `{stem}` must match the same text in all patterns.
+    """
 
     kind: str
     markers: tuple[str, ...]
@@ -109,14 +116,14 @@ _LAYOUTS = (
     _Layout("dbm", (r"{stem}\.dir", r"{stem}\.(dat|pag)"), r"{stem}\.(dir|dat|pag|bak)"),
 )
 _ETCD = _Layout("etcd", ("snap", "wal"))
-"""Only in a directory named `member`: source code may have these names, too."""
+"""Matched only in a directory named `member`, because source code may use these names too."""
 _ANY_MARKER = re.compile(
     "|".join(f"(?:{marker.replace('{stem}', '.+')})" for layout in (*_LAYOUTS, _ETCD) for marker in layout.markers)
 )
 _CONFIGURATION = re.compile(
     r"(?!(.*[.-])?auto\.c(on|n)f$).+\.(conf|cnf|cfg|ini|ya?ml|toml|xml|env|sh|sql|js|py|php|md|pem|crt|key)"
 )
-"""Without the files in which PostgreSQL and MySQL keep their own state."""
+"""Matches configuration file names, except the `auto` files in which PostgreSQL and MySQL keep their own state."""
 
 _MAGIC = (
     (SQLITE, 0, b"SQLite format 3\0"),
@@ -130,19 +137,21 @@ _MAGIC = (
 )
 _SQLITE_SUFFIXES = ("-wal", "-wal2", "-shm", "-journal")
 _JOURNAL_SUFFIXES = (*_SQLITE_SUFFIXES, ".wal", ".journal", "-lock")
-"""A binary file with such a companion is a store, also if it is encrypted or of an unknown format."""
+"""A binary file with a companion that has one of these suffixes is a store, even if it is encrypted or of unknown
+format.
+"""
 _SUFFIX = r"-wal2?|-shm|-journal|-mj[0-9A-F]{6,}|[.-]lock|\.wal|\.journal|\.tmp"
 _COMPANION = re.compile(rf"(?s:(.+))(?:{_SUFFIX})")
 _DATABASE_NAME = re.compile(r".+\.(db3?|s3db|sqlite3?|duckdb|bolt|boltdb|mdb|fdb|realm)", re.IGNORECASE)
 
 
 class StoreFinder:
-    """Finds stores in the union of a volume and a client's folder: either may have only a part of a store.
+    """Finds stores in the union of a volume and a client's folder, since either may hold only part of a store.
 
     Args:
-        list_names: returns the names in a directory of either.
+        list_names: returns the names in a directory, from both the volume and the folder.
         read_head: returns the first HEAD_BYTES of a file in the volume; None if there is no such file.
-        is_client_file: whether the client has or had a regular file at a path.
+        is_client_file: returns whether the client has or had a regular file at a path.
     """
 
     def __init__(
@@ -185,7 +194,7 @@ class StoreFinder:
         return None
 
     def _identify(self, path: str) -> str:
-        """Return the kind of store whose main file is `path`; "" if it is none."""
+        """Return the kind of store whose main file is `path`, or "" if it is not a store's main file."""
         directory, name = split(path)
         if name in ("", ".", ".."):
             return ""
@@ -194,7 +203,7 @@ class StoreFinder:
             if head is not None and head.startswith(magic, offset):
                 return kind
         if head is None and not self._is_client_file(path):
-            # It will belong to the database that a container creates there.
+            # An orphaned WAL file would be picked up by a database that a container later creates at this path.
             is_orphan = name not in names and any(self._is_client_file(path + each) for each in ("-wal", "-shm"))
             return SQLITE if is_orphan else ""
         if head and _is_text(head):

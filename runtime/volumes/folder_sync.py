@@ -1,7 +1,8 @@
-"""Copies the edits of a client's folder to a volume that containers use. Call the functions in a worker thread.
+"""Syncs the edits in a client's folder to a volume that containers may be using.
 
-The containers may put symbolic links anywhere in the volume, so each path is opened step by step, and no link is
-followed. `sync_base` stores the base of the next sync.
+Containers may place symbolic links anywhere in the volume, so each path is opened one component at a time, and no link
+is followed. The base is the folder's state at the last sync; `sync_base` stores it. The functions block, so call them
+in a worker thread.
 """
 
 from __future__ import annotations
@@ -49,23 +50,26 @@ _FILE = os.O_NOFOLLOW | os.O_NONBLOCK
 
 
 class Guard(Protocol):
-    """Protects a volume that containers use during a sync. The methods raise VolumeError."""
+    """Protects a volume that is in use during a sync. The methods raise VolumeError."""
 
     def stop_writers(self) -> None:
-        """Return when no container writes to the volume. None starts until the sync has ended."""
+        """Stop all containers that write to the volume, and keep new ones from starting until the sync ends."""
 
     def protect(self, plan: SyncPlan, index: FolderIndex, volume: VolumeFiles) -> AbstractContextManager[str]:
-        """Keep what is needed to undo `plan`, which is applied within the context. Yields `SyncReport.kept`."""
+        """Return a context in which to apply `plan`, having saved what is needed to undo it.
+
+        The context yields the message for `SyncReport.kept`.
+        """
 
 
 def sync_folder(
     directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, guard: Guard | None = None
 ) -> SyncReport:
-    """Compare `directory` with the folder that the archive in `read` describes, and copy the edits.
+    """Compare `directory` with the folder described by the archive in `read`, and apply the folder's edits.
 
     Raises:
-        ArchiveError: the archive is damaged, or lacks a file. Nothing was changed.
-        VolumeBusy: a container has changed one of the files meanwhile. That file and later ones were not copied.
+        ArchiveError: the archive is damaged or lacks a file. Nothing was changed.
+        VolumeBusy: a container changed one of the files during the sync. That file and later ones were not copied.
         OSError: the disk is full or failed.
     """
     with staging_beside(directory) as staging:
@@ -110,7 +114,10 @@ def _describe_skipped(skipped: Sequence[FolderDatabase]) -> str:
 
 
 def compare_with_base(directory: Path, read: IO[bytes]) -> SyncReport:
-    """Report as a dry run does, from the base alone: for a volume that only syncs change. Raises as `sync_folder`."""
+    """Return a dry-run report based only on the last sync's record, without reading the volume's files.
+
+    For volumes that only syncs modify. Raises the same errors as `sync_folder`.
+    """
     with staging_beside(directory) as staging:
         read_archive(staging, read)
         index, recorded = _read_index(staging), load_base(directory)
@@ -163,7 +170,10 @@ def apply_plan(
     mounted: Collection[str] = (),
     is_exact: bool = False,
 ) -> None:
-    """Change the volume's files. The `content` of a file's entry is its path below `sources`. See `VolumeFiles.put`."""
+    """Apply `plan` to the volume's files; see `VolumeFiles.put`.
+
+    The `content` of each file entry is the path of its data, relative to `sources`.
+    """
     for path in plan.modes:
         volume.set_mode(path, entries[path].mode)
     for path in reversed(plan.removed):
@@ -176,7 +186,10 @@ def apply_plan(
 
 
 class VolumeFiles:
-    """The files of a volume; a `VolumeView`. A file is changed only if it still is what this object saw first."""
+    """Reads and modifies a volume's files, implementing `VolumeView`.
+
+    A file is modified only if it has not changed since this object first inspected it.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -185,7 +198,7 @@ class VolumeFiles:
 
     @contextmanager
     def _enter(self, path: str) -> Iterator[tuple[int, str]]:
-        """Yield the descriptor of the path's directory, and its last part."""
+        """Yield the descriptor of the path's parent directory, and the path's last component."""
         *parents, name = path.split("/")
         folder = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -220,7 +233,7 @@ class VolumeFiles:
         return self._names[path]
 
     def open(self, path: str) -> IO[bytes]:
-        """Open a regular file for reading. Raises PathMissing and PathRefused, too."""
+        """Open a regular file for reading. Raises OSError, PathMissing or PathRefused."""
         with self._enter(path) as (folder, name):
             return os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb")
 
@@ -235,7 +248,7 @@ class VolumeFiles:
         return has_writer({basename(path) for path in seen}, {(each.st_dev, each.st_ino) for each in seen.values()})
 
     def require_idle(self, store: Store) -> None:
-        """Raise VolumeBusy if a container has opened the store for writing, or has changed it, since it was seen."""
+        """Raise VolumeBusy if a container has changed the store or opened it for writing since it was inspected."""
         now = VolumeFiles(self.directory)
         members = list_members(store, now.list_names)
         files = [path for path in members if (found := now.peek(path)) is not None and found.kind == "file"]
@@ -249,7 +262,7 @@ class VolumeFiles:
             )
 
     def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
-        """Return the status of what is at `path`. Raises VolumeBusy if a container has written it since `look`."""
+        """Return the status of `path`, or None if missing. Raises VolumeBusy if it has changed since `look`."""
         try:
             status = os.lstat(name, dir_fd=folder)
         except FileNotFoundError:
@@ -267,7 +280,7 @@ class VolumeFiles:
                 os.close(descriptor)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a directory in which containers have left nothing."""
+        """Remove a file or an empty directory. A directory that still contains files is left in place."""
         with self._enter(path) as (folder, name):
             status = self._check(path, folder, name)
             if status is not None and not stat.S_ISDIR(status.st_mode):
@@ -280,10 +293,11 @@ class VolumeFiles:
                         raise
 
     def put(self, path: str, entry: Entry, staging: Path, *, is_mounted: bool, is_exact: bool) -> None:
-        """Create or replace `path`. Unless `is_exact`, a file keeps its owner and mode, as an entrypoint has set them.
+        """Create or replace `path`.
 
-        A file that `is_mounted` alone is rewritten in place. After a rename, its containers would write to a deleted
-        file.
+        Unless `is_exact` is true, a replaced file keeps its owner and mode, which an entrypoint may have set. If
+        `is_mounted` is true, containers mount this single file, so it is rewritten in place: after a rename, they would
+        be writing to a deleted file.
         """
         with self._enter(path) as (folder, name):
             old = self._check(path, folder, name)
@@ -332,7 +346,7 @@ def _create(name: str, folder: int, entry: Entry, staging: Path) -> None:
 
 
 def _write(descriptor: int, source: Path) -> None:
-    """Give an open file the contents of `source`, and close it."""
+    """Overwrite an open file with the contents of `source`, and close it."""
     with open(descriptor, "wb") as target, source.open("rb") as contents:
         shutil.copyfileobj(contents, target)
         target.truncate()
@@ -346,7 +360,7 @@ def _identify(status: os.stat_result | None) -> tuple[int, int, int] | None:
 
 @contextmanager
 def _unless_missing() -> Iterator[None]:
-    """End the block if a path does not exist, or leads through a file or a link."""
+    """Suppress the errors for a path that does not exist or that passes through a file or a link."""
     try:
         yield
     except OSError as error:

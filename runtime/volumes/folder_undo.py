@@ -1,7 +1,9 @@
-"""Records what a sync changes in a volume, and reverts it. The functions block, and raise OSError.
+"""Records the changes that a folder sync makes to a volume, and rolls them back.
 
-A partial copy is a directory with the Changes in `changes.json`, and the replaced and removed files below `files`.
-Reverting is a sync from that copy, so it can be recorded and reverted in turn.
+The record is a "partial copy": a directory with the Changes in `changes.json`, and the replaced and removed files under
+`files`. A rollback is a sync from that copy, so it can itself be recorded and rolled back.
+
+The functions block, and raise OSError.
 """
 
 from __future__ import annotations
@@ -30,15 +32,15 @@ _CHANGES = "changes.json"
 
 
 class Changes(Struct, frozen=True, kw_only=True):
-    """The state of a volume before a sync, as far as the sync has changed it.
+    """The previous state of everything that a sync changed in a volume.
 
     Attributes:
-        replaced: the entries that it replaced or removed. The `content` of a file is its path.
-        parents: the directories above them.
-        added: the paths that did not exist.
-        modes: the entries of which it changed only the permissions.
-        stores: the stores that it changed or added. `replaced` has all of their files.
-        base: the entries of the base that it changed; None where there was none.
+        replaced: the entries that the sync replaced or removed. The `content` of a file is its path.
+        parents: the parent directories of those entries.
+        added: the paths that did not exist before.
+        modes: the entries whose only change was their permissions.
+        stores: the stores (databases) that the sync changed or added. `replaced` includes all of their files.
+        base: the previous values of the changed entries in the sync record; None where there was no entry.
     """
 
     replaced: dict[str, Entry]
@@ -50,7 +52,7 @@ class Changes(Struct, frozen=True, kw_only=True):
 
 
 class _Journal(Struct, frozen=True):
-    """`files` is the directory that has the files of `changes.replaced`."""
+    """The crash recovery journal of a sync. `files` is the directory with the files of `changes.replaced`."""
 
     changes: Changes
     files: str
@@ -84,7 +86,10 @@ def describe_changes(plan: SyncPlan, entries: Mapping[str, Entry], volume: Volum
 
 
 def write_partial_copy(changes: Changes, volume: VolumeFiles, target: Path) -> None:
-    """Fill the empty directory `target` durably. Raises VolumeError if a container has removed a file meanwhile."""
+    """Durably save `changes` and the files that they replace in the empty directory `target`.
+
+    Raises VolumeError if a container has removed a file in the meantime.
+    """
     (target / FILES).mkdir(mode=0o700)
     for path, entry in changes.replaced.items():
         if entry.kind == "file":
@@ -96,7 +101,7 @@ def write_partial_copy(changes: Changes, volume: VolumeFiles, target: Path) -> N
 
 
 def read_changes(partial_copy: Path) -> Changes:
-    """Raises VolumeError if the copy is damaged."""
+    """Load the changes recorded in a partial copy. Raises VolumeError if the copy is damaged."""
     try:
         changes = msgspec.json.decode((partial_copy / _CHANGES).read_bytes(), type=Changes)
     except (FileNotFoundError, msgspec.DecodeError) as error:
@@ -108,14 +113,14 @@ def read_changes(partial_copy: Path) -> Changes:
 
 
 def plan_revert(changes: Changes, volume: VolumeFiles) -> tuple[SyncPlan, dict[str, Entry]]:
-    """Return the plan that reverts `changes`, and its entries. No container may run."""
+    """Return the plan that rolls back `changes`, and its entries. All containers must be stopped."""
     entries = {**changes.modes, **changes.replaced}
     copied = {path for path, entry in changes.replaced.items() if entry.kind != "directory"}
     for path, entry in {**changes.parents, **changes.replaced}.items():
         if entry.kind == "directory" and not _has_kind(volume, path, "directory"):
             entries[path] = entry
             copied.add(path)
-    # Containers may have given a database a WAL since, which does not fit its earlier main file.
+    # Containers may have created a WAL since the sync, which would not match the database's restored main file.
     finder = StoreFinder(volume.list_names, volume.read_head, lambda path: False)
     found = ((path, finder.find_by_main_file(path)) for path in (*changes.replaced, *changes.added))
     stores = list(dict.fromkeys([*changes.stores, *(store for path, store in found if store and store.path == path)]))
@@ -140,14 +145,17 @@ def _has_kind(volume: VolumeFiles, path: str, kind: str) -> bool:
 
 
 def apply_revert(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles, files: Path) -> None:
-    """Apply the result of `plan_revert`. `files` has the replaced files at their paths."""
+    """Apply the result of `plan_revert`. The directory `files` holds the replaced files at their original paths."""
     apply_plan(plan, entries, volume, files, is_exact=True)
     save_base(volume.directory, plan.base)
 
 
 @contextmanager
 def all_or_nothing(directory: Path, changes: Changes, files: Path) -> Iterator[None]:
-    """Revert `changes` if the block fails. After a crash, `roll_back_unfinished` does. No writer may run meanwhile."""
+    """Roll back `changes` if the block fails. No writer may run during the block.
+
+    After a crash, `roll_back_unfinished` performs the rollback.
+    """
     journal = _locate_journal(directory)
     with _locked(directory):
         durable.write(journal, msgspec.msgpack.encode(_Journal(changes, str(files))))
@@ -160,12 +168,18 @@ def all_or_nothing(directory: Path, changes: Changes, files: Path) -> Iterator[N
 
 
 def is_unfinished(directory: Path) -> bool:
-    """Whether `directory` may have only a part of a sync that replaces a store. Quick enough for the event loop."""
+    """Return whether `directory` may hold a partly applied sync that replaces a store.
+
+    Fast enough to call from the event loop.
+    """
     return os.path.exists(_locate_journal(directory))
 
 
 def roll_back_unfinished(directory: Path) -> None:
-    """Revert such a sync, or wait for its end if it is in progress. Call it before a container mounts `directory`."""
+    """Roll back an interrupted sync, or wait for it to finish if it is still in progress.
+
+    Call this before a container mounts `directory`.
+    """
     if is_unfinished(directory):
         with _locked(directory):
             if is_unfinished(directory):
@@ -182,7 +196,7 @@ def _roll_back(directory: Path) -> None:
 
 
 def _drop_journal(directory: Path) -> None:
-    # Removals are not flushed one by one.
+    # Removals were not flushed individually, so flush them now.
     btrfs.sync(directory)
     _locate_journal(directory).unlink()
     durable.sync_directory(directory.parent)
@@ -194,7 +208,7 @@ def _locate_journal(directory: Path) -> Path:
 
 @contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Containers may lock the directory itself, so its parent is locked."""
+    """Hold an exclusive lock on the directory's parent, since containers may lock the directory itself."""
     descriptor = os.open(directory.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

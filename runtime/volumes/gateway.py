@@ -1,4 +1,4 @@
-"""Access to the data of volumes on any node: directly on this node, and over the peer channel on others."""
+"""Provides access to volume data on any node: directly on this node, and through peer services on others."""
 
 from __future__ import annotations
 
@@ -36,11 +36,14 @@ log = structlog.get_logger()
 VOLUME_ERRORS = ErrorFamily(VolumeError, VolumeUnreachable, {kind.code: kind for kind in KINDS})
 _READ_TIMEOUT_S = 60.0
 _COPY_TIMEOUT_S = 7 * 86400.0
-"""Large volumes take hours. The peer channel notices within seconds if a node fails."""
+"""Copying a large volume takes hours. The peer channel detects a failed node within seconds regardless."""
 
 
 class BackupRequest(Struct, frozen=True, omit_defaults=True):
-    """`moving` and `kept`: see `VolumeData.backup`. Older versions ignore them."""
+    """Asks a node for an archive of volume `name`.
+
+    For `moving` and `kept`, see `VolumeData.backup`. Older versions ignore both.
+    """
 
     name: str
     compression: Compression
@@ -49,16 +52,16 @@ class BackupRequest(Struct, frozen=True, omit_defaults=True):
 
 
 class CopyRequest(Struct, frozen=True):
-    """Replace the contents of `name` with a copy of those of `source`, which is on the same node."""
+    """Asks a node to replace the contents of volume `name` with those of `source`, which is on the same node."""
 
     source: str
     name: str
 
 
 class FetchRequest(Struct, frozen=True, omit_defaults=True):
-    """Copy the volume's data from `node_id` to the node that gets this request.
+    """Asks a node to copy a volume's data to itself from `node_id`.
 
-    With `snapshot`, which needs feature level 4, the volume gets the data of that snapshot on `node_id` instead.
+    If `snapshot` is set, the data comes from that snapshot on `node_id` instead. This needs feature level 4.
     """
 
     name: str
@@ -67,7 +70,7 @@ class FetchRequest(Struct, frozen=True, omit_defaults=True):
 
 
 class RestoreStoredRequest(Struct, frozen=True):
-    """Replace the contents of `volume` with `backup` of `schedule`."""
+    """Asks a node to replace the contents of `volume` with a stored `backup` of the backup `schedule`."""
 
     schedule: str
     backup: str
@@ -75,21 +78,24 @@ class RestoreStoredRequest(Struct, frozen=True):
 
 
 class ReadStoredRequest(Struct, frozen=True):
-    """Read `backup` of `schedule`."""
+    """Asks a node to stream a stored `backup` of the backup `schedule`."""
 
     schedule: str
     backup: str
 
 
 class SyncRequest(Struct, frozen=True):
-    """Copy the edits of a client's folder to the volume, or with `dry_run` only list them."""
+    """Asks a node to sync the edits in a client's folder to a volume, or with `dry_run` only to list them."""
 
     name: str
     dry_run: bool
 
 
 class UndoSyncRequest(Struct, frozen=True):
-    """Revert the sync of volume `name` that has left the partial copy `engine_name` on `node_id`."""
+    """Asks a node to roll back a folder sync of volume `name`.
+
+    The files that the sync replaced are in the partial copy `engine_name` on `node_id`.
+    """
 
     name: str
     node_id: str
@@ -106,21 +112,24 @@ class FileRequest(Struct, frozen=True, omit_defaults=True):
 
 
 class WrittenFile(Struct, frozen=True):
-    """`remark` says what has become of the file that was replaced; "" if there was none."""
+    """The result of a file upload. `remark` says what happened to the replaced file; "" if there was none."""
 
     entry: FileEntry
     remark: str
 
 
 class KeptSelection(Struct, frozen=True):
-    """The unreplicated changes of a kept copy at or below absolute `paths`; all if there are none."""
+    """Selects unreplicated changes in a copy that was retained after a failover.
+
+    Only changes at or below the absolute `paths` are selected, or all changes if `paths` is empty.
+    """
 
     copy_id: str
     paths: tuple[str, ...] = ()
 
 
 class KeptChanges(Struct, frozen=True):
-    """The first of `total` changes."""
+    """A retained copy's unreplicated changes. `changes` may be truncated; `total` counts all of them."""
 
     changes: list[Change]
     total: int
@@ -129,27 +138,29 @@ class KeptChanges(Struct, frozen=True):
 LIST_KEPT = Service("volume.list_kept", KeptSelection, KeptChanges, _READ_TIMEOUT_S, VOLUME_ERRORS)
 PACK_KEPT = declare_download("volume.pack_kept", KeptSelection, VOLUME_ERRORS)
 RECOVER_KEPT = Service("volume.recover_kept", KeptSelection, int, _COPY_TIMEOUT_S, VOLUME_ERRORS)
-"""Copies missing files back, and returns their number. `KeptFiles` handles these three on the node of the copy."""
+"""Copies missing files back, and returns how many. `KeptFiles` serves these three services on the copy's node."""
 LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_S, VOLUME_ERRORS)
 READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
 WRITE_FILE = declare_upload("volume.write_file", FileRequest, WrittenFile, VOLUME_ERRORS, ArchiveRefused)
 USAGE = Service("volume.usage", str, VolumeContents, _READ_TIMEOUT_S, VOLUME_ERRORS)
 POOL_ROOM = Service("volume.pool_room", NOTHING, int, _READ_TIMEOUT_S, VOLUME_ERRORS)
-"""The bytes that the node's storage pool could still take, also before it is created."""
+"""Returns the remaining capacity of the node's storage pool in bytes, even if the pool does not exist yet."""
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS)
-"""Tells a node that the cluster's state now says whether the data belongs there. Only older versions wait for it."""
+"""Notifies a node that the cluster state now records whether transferred data belongs there. Only older versions wait
+for this.
+"""
 STORED = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
-"""The stored backups of a schedule, newest first."""
+"""Returns the stored backups of a schedule, newest first."""
 RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, LoadedDump, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 """Handled by `DumpRestores`."""
 KEEP_LACK = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
-"""Why the volume's data cannot be kept before a dump is loaded; "" if it can."""
+"""Returns why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
 UNDO_SYNC = Service("volume.undo_sync", UndoSyncRequest, NOTHING, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 SYNC_BASE = declare_download("volume.sync_base", str, VOLUME_ERRORS)
-"""The record of the last sync of a volume's folder; no bytes if there is none."""
+"""Streams the record of a volume's last folder sync; empty if there is none."""
 READ_STORED = declare_download("volume.read_stored", ReadStoredRequest, VOLUME_ERRORS)
 BACKUP = declare_download("volume.backup", BackupRequest, VOLUME_ERRORS)
 RESTORE = declare_upload("volume.restore", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
@@ -157,10 +168,10 @@ SYNC = declare_upload("volume.sync", SyncRequest, SyncReport, VOLUME_ERRORS, Arc
 
 
 class VolumeGateway:
-    """Streams the archives of volumes on any node, and handles the services above. All raise VolumeError.
+    """Streams volume data to and from any node, and serves this module's peer services.
 
-    After `restore` and the services that return ArrivedData, the caller must have the cluster record the new copy, if
-    there is one, and then call ARRIVED. A copy without a record becomes a kept copy.
+    All methods raise VolumeError. After `restore` or a service that returns ArrivedData, the caller must record the new
+    copy, if any, in the cluster and then call ARRIVED. An unrecorded copy is retained as an unused ("kept") copy.
     """
 
     def __init__(self, nodes: Nodes, local: VolumeData, backups: VolumeBackups) -> None:
@@ -213,27 +224,28 @@ class VolumeGateway:
             async with self._nodes.call_streaming(node_id, SYNC_BASE, name) as pieces:
                 return b"".join([piece async for piece in pieces]) or None
         except VolumeError as error:
-            # Older versions lack the service. Without a base, the next deploy asks about each file that differs.
+            # Older versions lack this service. Without the sync record, the next deploy asks about each file that
+            # differs.
             log.warning("sync_base_not_fetched", volume=name, node=node_id, reason=str(error))
             return None
 
     def backup(self, node_id: str, name: str, compression: Compression, *, kept: str = "") -> Download:
-        """Open an archive of the volume, or of its copy with the engine's name `kept`, in pieces.
+        """Stream an archive of the volume, or of its retained copy with the engine name `kept`.
 
         The iterator raises VolumeError if the archive is incomplete.
         """
         return self._nodes.call_streaming(node_id, BACKUP, BackupRequest(name, compression, kept=kept))
 
     def pack_kept(self, node_id: str, selection: KeptSelection) -> Download:
-        """Open a gzipped tar of a kept copy's unreplicated files, in pieces."""
+        """Stream a gzipped tar of a retained copy's unreplicated files."""
         return self._nodes.call_streaming(node_id, PACK_KEPT, selection)
 
     def read_file(self, node_id: str, name: str, path: str) -> Download:
-        """Open a file of the volume, in pieces."""
+        """Stream a file from the volume."""
         return self._nodes.call_streaming(node_id, READ_FILE, FileRequest(name, path))
 
     async def write_file(self, node_id: str, request: FileRequest, pieces: AsyncIterator[bytes]) -> WrittenFile:
-        """Create or replace a file of the volume, once all of `pieces` has been read."""
+        """Create or replace a file in the volume, once all chunks from `pieces` have been read."""
         return await self._nodes.call_streaming(node_id, WRITE_FILE, request, pieces)
 
     def read_stored(self, node_id: str, schedule: str, backup: str) -> Download:
@@ -241,13 +253,13 @@ class VolumeGateway:
         return self._nodes.call_streaming(node_id, READ_STORED, ReadStoredRequest(schedule, backup))
 
     async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
-        """Replace the contents of the volume with those of an archive, once all of `pieces` has been read."""
+        """Replace the volume's contents with an archive, once all chunks from `pieces` have been read."""
         return await self._nodes.call_streaming(node_id, RESTORE, name, pieces)
 
     async def sync(self, node_id: str, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
-        """Copy the edits of the folder that an archive describes to the volume."""
+        """Sync a client's folder, described by the archive in `pieces`, to the volume."""
         return await self._nodes.call_streaming(node_id, SYNC, SyncRequest(name, dry_run), pieces)
 
 
 async def _ignore_arrival(name: str) -> None:
-    """Do nothing: this version learns of an arrival from the state."""
+    """Do nothing. This version detects transferred data from the cluster state instead."""

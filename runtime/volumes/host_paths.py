@@ -1,6 +1,7 @@
-"""Tells the cluster which of the paths that containers mount exist on this node, so that the scheduler finds a node.
+"""Reports which bind-mounted host paths exist on this node, so that the scheduler can choose a suitable node.
 
-A container with such a path gets no node before the nodes have looked for it, which takes some milliseconds.
+A container that mounts a host path is not scheduled until the nodes have checked for it, which takes a few
+milliseconds.
 """
 
 from __future__ import annotations
@@ -27,15 +28,15 @@ from runtime.peers.nodes import Service
 
 LOOK_INTERVAL_S = 2.0
 FIND_PATHS = Service("node.find_paths", list[str], list[str])
-"""Returns those of the given paths that exist."""
+"""Peer service that returns which of the given paths exist."""
 
 
 class HostPaths:
-    """The paths of the engine's machine that containers mount, and whether they exist.
+    """Tracks whether the host paths that containers mount exist on the engine's machine.
 
-    `local`: whether the engine is on this machine. If the daemon cannot see the engine's files, because the engine is
-    on another machine or the daemon is in a container, all paths count as existing. The engine refuses those that do
-    not.
+    `local` says whether the engine is on this machine. If the daemon cannot see the engine's files, because the engine
+    is remote or the daemon runs in a container, all paths are assumed to exist. The engine then rejects any that are
+    missing.
     """
 
     def __init__(self, fsm: StateMachine, engine: Engine, *, local: bool) -> None:
@@ -45,7 +46,7 @@ class HostPaths:
         self.found: Mapping[str, bool] = {}
 
     async def changed(self) -> None:
-        """Return when containers mount other paths, or a path appears or vanishes."""
+        """Wait until the set of mounted paths changes, or until a path appears or disappears."""
         before = self.found
         while True:
             sources, began_at_s = _list_sources(self._fsm.state), trio.current_time()
@@ -53,7 +54,8 @@ class HostPaths:
             self.found = await self._check(paths) if paths else {}
             if self.found != before:
                 return
-            # While thousands of apps with paths are deployed, looks take a tenth of the time at most.
+            # Throttle, so that checks use at most a tenth of the time while thousands of apps with host paths are
+            # deployed.
             await trio.sleep(min(1.0, 9 * (trio.current_time() - began_at_s)))
             with trio.move_on_after(LOOK_INTERVAL_S if self.found else math.inf):
                 await self._fsm.watch.wait_until(partial(self._has_other_sources, sources))
@@ -62,7 +64,7 @@ class HostPaths:
         return any(map(operator.is_not, _list_sources(self._fsm.state), sources))
 
     async def find(self, paths: list[str]) -> list[str]:
-        """Return those of `paths` that exist."""
+        """Return the entries of `paths` that exist."""
         return [path for path, exists in (await self._check(paths)).items() if exists]
 
     async def _check(self, paths: list[str]) -> Mapping[str, bool]:
@@ -71,7 +73,7 @@ class HostPaths:
         return await trio.to_thread.run_sync(_existing, paths) if self._sees_files else dict.fromkeys(paths, True)
 
     async def _finds_data_root(self) -> bool | None:
-        """Whether the daemon sees the engine's own files; None while the engine does not answer."""
+        """Return whether the daemon can see the engine's data directory, or None if the engine does not respond."""
         try:
             root = (await self._engine.info()).data_root
         except EngineError:
@@ -80,7 +82,7 @@ class HostPaths:
 
 
 def _list_sources(state: State) -> tuple[Collection[str], ...]:
-    """Return the paths that containers mount directly, and those that they mount as volumes."""
+    """Return the host paths that containers mount directly, and the host paths that they mount as volumes."""
     return state.list_terms(lookups.SPECS_BY_HOST_PATH), state.list_terms(lookups.VOLUMES_BY_PATH)
 
 
@@ -99,7 +101,7 @@ def _exists(path: str) -> bool:
 
 
 def path_reporter(node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, paths: HostPaths) -> NodeReporter:
-    """Reports changes of `paths` to the cluster."""
+    """Create the reporter that sends changes in `paths` to the cluster."""
 
     def due(node: Node) -> ReportPaths | None:
         if node.host_paths == paths.found or fsm.state.feature_level < COMMANDS_SINCE[ReportPaths]:

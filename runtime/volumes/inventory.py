@@ -1,4 +1,8 @@
-"""Compares the volumes of this node's engine with the cluster's records of copies. Pure."""
+"""Compares this node's engine volumes with the cluster's records of volume copies. Does no I/O.
+
+A copy is a volume's data on one node. It is either live (mounted by containers), kept (unused but retained), or
+discarded (to be deleted).
+"""
 
 from __future__ import annotations
 
@@ -19,21 +23,21 @@ from runtime import labels
 from runtime.engine.base import VolumeState
 
 CREATED = "hivemind.volume-created"
-"""The label of an engine's volume with the time at which the cluster's volume was created, in Unix seconds."""
+"""Engine volume label that holds the cluster volume's creation time, in Unix seconds."""
 NAMESPACE = "hivemind.volume-namespace"
-"""The label with the namespace of the volume. Copies from before feature level 4 lack it."""
+"""Engine volume label that holds the volume's namespace. Copies from before feature level 4 lack it."""
 IDENTIFIED = "hivemind.volume-identified"
-"""The value is always ``yes``, on copies that were created for a record. No others can have their names."""
+"""Engine volume label, always ``yes``, on copies that were created for a cluster record. Their names are unique."""
 
 
 class Findings(Struct, kw_only=True):
-    """What the node has to do, and to tell the cluster.
+    """The result of the comparison: what the node must do, and what it must report to the cluster.
 
     Attributes:
-        claims: for copies from before feature level 4 that are in use.
+        claims: commands that record in-use copies from before feature level 4.
         present, absent: as in ReportCopies.
-        kept: all copies that this node keeps, without their sizes.
-        discarded: the orders to remove copies that still exist.
+        kept: all unused copies that this node retains, without their sizes.
+        discarded: the deletion requests for copies that still exist.
     """
 
     claims: list[ClaimCopy] = []
@@ -46,12 +50,12 @@ class Findings(Struct, kw_only=True):
 def compare(
     state: State, volumes: Mapping[str, VolumeState], *, cluster_id: str, node_id: str, inherited: Collection[str]
 ) -> Findings:
-    """Compare the records with the engine.
+    """Compare the cluster's records of copies with the engine's volumes.
 
     Args:
-        state: must not be newer than `volumes`, or a copy that was created in between would count as absent.
-        volumes: by engine name, those that have data of local volumes of any node or cluster.
-        inherited: the names of the volumes that the engine had when the daemon started.
+        state: must not be newer than `volumes`, or a copy created in between would be reported as absent.
+        volumes: the engine volumes that hold local volume data of any node or cluster, by engine name.
+        inherited: the names of the engine volumes that existed when the daemon started.
     """
     findings = Findings()
     used = {each.engine_name for row in list_open_restores(state) for each in row.staged_volumes}
@@ -89,12 +93,12 @@ def compare(
 
 
 def report_of(copy: KeptCopy | DiscardedCopy, reason: KeptReason) -> FoundCopy:
-    """Says that the node keeps a copy which the cluster has a record of."""
+    """Build the report that this node retains a copy that the cluster has already recorded."""
     return FoundCopy(volume=copy.volume, namespace=copy.namespace, engine_name=copy.engine_name, reason=reason)
 
 
 def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
-    """Whether `found`, a volume of the node, is what its containers have mounted before feature level 4."""
+    """Return whether the engine volume `found` holds data that containers mounted before feature level 4."""
     volume = state.volumes.get(found.labels[labels.VOLUME])
     if volume is None or volume.type != "local" or IDENTIFIED in found.labels:
         return False
@@ -104,7 +108,7 @@ def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
 
 
 def is_former(volume: Volume, found: VolumeState) -> bool:
-    """Whether `found` was made for an earlier volume with the name of `volume`."""
+    """Return whether `found` was created for an earlier volume with the same name as `volume`."""
     return found.labels.get(CREATED, repr(volume.created_at_s)) != repr(volume.created_at_s)
 
 
@@ -114,7 +118,7 @@ def _is_on_each_node(state: State, name: str) -> bool:
 
 
 def _reason(state: State, found: VolumeState, cluster_id: str, node_id: str, inherited: bool) -> KeptReason | None:
-    """Why this node keeps a copy that has no record; None if another daemon on the engine may answer for it."""
+    """Return why this node retains an unrecorded copy, or None if another daemon on the engine may own it."""
     cluster, owner = found.labels.get(labels.CLUSTER), found.labels.get(labels.NODE, "")
     if cluster != cluster_id:
         return "former_cluster" if state.cluster is not None and cluster in state.cluster.earlier_ids else None
@@ -122,8 +126,8 @@ def _reason(state: State, found: VolumeState, cluster_id: str, node_id: str, inh
         return "unknown"
     if not is_member(state, owner):
         return "former_node"
-    # Either a new machine has taken this machine's former name, or the member shares the engine. In the second case
-    # its copies lack a record only while it fills or claims them.
+    # Either a new machine has taken this machine's former name, or that member shares the engine. In the second case,
+    # its copies are unrecorded only while it fills or claims them.
     return "former_node" if inherited and not is_legacy_data(state, found, owner) else None
 
 

@@ -1,8 +1,8 @@
-"""Derives keys from passphrases by argon2id or scrypt, one at a time, and remembers them.
+"""Derives encryption keys from passphrases with argon2id or scrypt, one at a time, and caches them.
 
-The memory that a derivation takes is about all that a small server has to spare. So it runs in a child process, which
-the kernel kills before any container or the daemon if memory runs out. The lock and the cache belong to the process,
-because the memory that they protect does.
+A derivation needs about all the spare memory of a small server. It therefore runs in a child process, which the kernel
+kills before any container or the daemon if memory runs out. The lock and the cache are process-wide, like the memory
+that they protect.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections import OrderedDict
 KEY_BYTES = 32
 _MOST_KEYS = 1024
 _SCRYPT = 0
-"""In place of the number of argon2id's operations."""
+"""The value of argon2id's operation count that selects scrypt instead."""
 _CHILD = """
 import contextlib, json, sys
 with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
@@ -33,16 +33,19 @@ else:
 
 _Request = tuple[bytes, bytes, int, int]
 _keys: OrderedDict[_Request, bytes] = OrderedDict()
-"""The most recently used key is last."""
+"""LRU cache of derived keys, most recently used last."""
 _keys_lock, _child_lock = threading.Lock(), threading.Lock()
 
 
 class DerivationFailed(Exception):
-    """The message says why, usually for lack of memory."""
+    """Key derivation failed, usually for lack of memory. The message gives the reason."""
 
 
 def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
-    """Return the key. A known one is returned at once; another blocks for its turn. Raises DerivationFailed."""
+    """Return the key for a passphrase and salt. Raises DerivationFailed.
+
+    A cached key is returned immediately. Otherwise the call blocks, and waits for any other derivation to finish first.
+    """
     request = passphrase, salt, operations, memory_bytes
     if (key := _recall(request)) is not None:
         return key
@@ -56,7 +59,7 @@ def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -
 
 
 def derive_scrypt(passphrase: bytes, salt: bytes, cost: int) -> bytes:
-    """Return 64 bytes, as restic derives them with N = `cost`, r = 8 and p = 1. Raises DerivationFailed."""
+    """Derive a 64-byte scrypt key as restic does, with N = `cost`, r = 8 and p = 1. Raises DerivationFailed."""
     return derive(passphrase, salt, _SCRYPT, cost << 10)
 
 

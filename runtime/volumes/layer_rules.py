@@ -1,6 +1,6 @@
-"""Recognises databases and upload folders among the files that a container has written to its own layer. Pure.
+"""Detects databases and upload directories among the files in a container's writable layer. Does no I/O.
 
-Only names are known. Caches, logs, temporary files and the output of build steps are not data.
+Detection uses file names only. Caches, logs, temporary files and build output are not considered data.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ _UPLOADS = re.compile(
     r"(.*[._-])?(uploads?|uploaded|attachments)([._-]?files)?|user[_-]?(files|content)", re.IGNORECASE
 )
 _MAY_BE_UPLOADS = re.compile(r"media([_-]?(files|root))?|storage|files|avatars|photos|documents", re.IGNORECASE)
-"""Build steps create such folders, too."""
+"""Ambiguous directory names: build steps create such directories too."""
 _DOCUMENT = re.compile(r".+\.(jpe?g|png|gif|webp|heic|pdf|docx?|xlsx?|odt|mp[34]|mov|webm)", re.IGNORECASE)
 _BUILD_OUTPUT = frozenset({"static", "assets", "packs", "dist", "build", "out", "_site"})
 _ASSET = re.compile(r".+\.(css|m?js)")
 _DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORECASE)
-"""Not `db`, `database` or `prisma`, where frameworks have their migrations."""
+"""Excludes `db`, `database` and `prisma`, where frameworks keep their migrations."""
 
 
 def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
-    """Return the databases, and then the upload folders. `changes` is the result of `Engine.list_changes`."""
+    """Return the databases, followed by the upload directories. `changes` comes from `Engine.list_changes`."""
     shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
     paths = sorted((path for path in shown if not _is_disposable(path)), key=lambda path: (path.count("/"), path))
     names: dict[str, set[str]] = {}
@@ -81,7 +81,7 @@ def _find_databases(
         main, folder = (path, dirname(path)) if store is None else (f"/{store.path}", f"/{store.directory}")
         is_own_folder = folder != "/" and bool(changes.get(folder) or _DATA_FOLDER.fullmatch(basename(folder)))
         if main == folder and not is_own_folder and store is not None and not store.fills_directory:
-            # The folder's other files are the image's.
+            # The directory's other files belong to the image.
             main = path
         if main != last:
             last, count = main, count + 1
@@ -91,7 +91,7 @@ def _find_databases(
 
 
 def _find_added_root(path: str, changes: Mapping[str, bool]) -> str:
-    """Return the outermost folder around `path` that the image lacks, or else its own folder."""
+    """Return the outermost parent directory of `path` that is not in the image, or else its direct parent."""
     folder = dirname(path)
     while changes.get(dirname(folder)) and folder != "/":
         folder = dirname(folder)
@@ -99,9 +99,10 @@ def _find_added_root(path: str, changes: Mapping[str, bool]) -> str:
 
 
 def _find_upload_folder(path: str, changes: Mapping[str, bool], generated: set[str]) -> str:
-    """Return the folder of uploads that has the added file `path`; "" if it is no upload.
+    """Return the upload directory that contains the added file `path`, or "" if the file is not an upload.
 
-    `generated` are the added folders with scripts or styles. An upload folder inside one is a library's.
+    `generated` holds the added directories that contain scripts or stylesheets. An upload directory inside one of them
+    is assumed to belong to a library.
     """
     parts, root = path.split("/")[:-1], _find_added_root(path, changes)
     if basename(path).startswith("."):

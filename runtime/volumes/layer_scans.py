@@ -1,7 +1,7 @@
-"""Looks for data in the own layers of this node's containers, but only when a status or a deploy asks for it.
+"""Scans the writable layers of this node's containers for data, on demand from a status query or a deploy.
 
-The engine compares the whole container with its image, which can take seconds. So a scan continues after its caller
-has stopped waiting, and serves the next one.
+The engine compares the whole container with its image, which can take seconds. A scan therefore continues after its
+caller has stopped waiting, and its result serves the next caller.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ log = structlog.get_logger()
 
 _SCAN_TIMEOUT_S = 60.0
 _REST_FACTOR = 20
-"""A result is reused for this many times the duration of its scan, so an open dashboard keeps the engine 5 % busy."""
+"""A result is cached for this multiple of its scan's duration, so an open dashboard keeps the engine only 5 % busy."""
 _MAX_PARALLEL_SCANS = 2
 
 
 class _Scan(Struct):
-    """The newest scan of a container. `found` is the result of the last one that succeeded."""
+    """The latest scan of a container. `found` is the result of the last successful scan."""
 
     engine_id: str
     found: list[LayerData] | None = None
@@ -37,7 +37,10 @@ class _Scan(Struct):
 
 
 class LayerScanner:
-    """`find_container` returns the last known state of a task's container."""
+    """Runs and caches scans of containers' writable layers.
+
+    `find_container` returns the last known state of a task's container.
+    """
 
     def __init__(self, engine: Engine, find_container: Callable[[str], ContainerState | None]) -> None:
         self._engine = engine
@@ -47,7 +50,7 @@ class LayerScanner:
         self._requests, self._requested = trio.open_memory_channel[_Scan](math.inf)
 
     async def find(self, request: LayerRequest) -> list[LayerData]:
-        """Return the newest result that there is after `request.wait_s`. Raises GatewayError if there is none."""
+        """Wait up to `request.wait_s` for a scan, and return the latest result. Raises GatewayError if none exists."""
         container = self._find_container(request.task_id)
         if container is None:
             raise ContainerGone(f"container {request.task_id} has not been created, or is gone")

@@ -1,4 +1,4 @@
-"""Maps the mounts of a container to those of the engine, and the cluster's volumes to volume options. Pure.
+"""Translates container mounts and cluster volumes into the engine's mounts and volume options. Does no I/O.
 
 Source: Docker's local volume driver (`docker volume create --opt type=… --opt o=… --opt device=…`, mount(8)).
 """
@@ -22,9 +22,10 @@ def container_mounts(
     engine_name: Callable[[str], str],
     name: str = "",
 ) -> tuple[Mount, ...]:
-    """All mounts of a container. `name` is that of a sidecar or init container; the main container has none.
+    """Return all engine mounts of a container.
 
-    `engine_name` returns the engine's name for a volume.
+    `name` identifies a sidecar or init container, and is empty for the main container. `engine_name` returns the
+    engine's name for a volume.
     """
     return (
         *(mount_of(mount, find_volume(mount.name), engine_name(mount.name)) for mount in container.volumes),
@@ -34,7 +35,7 @@ def container_mounts(
 
 
 def mount_of(mount: VolumeMount, volume: Volume | None, engine_name: str) -> Mount:
-    """The engine's mount for `mount`. If the cluster has no such volume, it is mounted as a local one."""
+    """Return the engine mount for `mount`. A volume that the cluster does not know is mounted as a local volume."""
     read_only = mount.read_only or (volume is not None and volume.is_read_only)
     name = short(mount.name)
     match volume:
@@ -60,14 +61,15 @@ def _bind(mount: BindMount) -> Mount:
 
 
 def is_of_engine(volume: Volume | None) -> bool:
-    """Whether the engine needs a volume of its own for it, which must exist before the container is created."""
+    """Return whether `volume` needs an engine volume, which must exist before the container is created."""
     return volume is None or volume.type in ("local", "nfs", "network", "folder")
 
 
 def driver_options(volume: Volume | None, address: str = "") -> Mapping[str, str]:
-    """The options of the engine's `local` driver.
+    """Return the options for the engine's `local` volume driver.
 
-    `address`: the checked address of a guarded volume's server. The engine and the kernel then get no name to resolve.
+    `address` is the validated IP address of the server of a guarded (access-checked) network volume. Passing it ensures
+    that neither the engine nor the kernel resolves the name again.
     """
     if volume is None:
         return {}

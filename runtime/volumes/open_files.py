@@ -1,4 +1,4 @@
-"""Finds out whether any process of this machine has a file open for writing. It blocks."""
+"""Checks whether any process on this machine has a file open for writing. The check blocks."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ from collections.abc import Collection
 from contextlib import suppress
 
 _GONE_OR_FOREIGN = (FileNotFoundError, ProcessLookupError, PermissionError)
-"""A daemon that is not root sees only its user's processes, and only those can be its containers."""
+"""A non-root daemon sees only its own user's processes, but only those can be its containers."""
 
 
 def has_writer(names: Collection[str], files: Collection[tuple[int, int]]) -> bool:
-    """`files` has the device and inode of each file, and `names` their names without directories. Raises OSError."""
+    """Return whether any process has one of `files` open for writing. Raises OSError.
+
+    `files` holds each file's device and inode, and `names` holds their base names.
+    """
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         with suppress(*_GONE_OR_FOREIGN):
             if any(_writes(f"/proc/{pid}/fd/{number}", names, files) for number in os.listdir(f"/proc/{pid}/fd")):
@@ -22,7 +25,7 @@ def has_writer(names: Collection[str], files: Collection[tuple[int, int]]) -> bo
 
 def _writes(link: str, names: Collection[str], files: Collection[tuple[int, int]]) -> bool:
     with suppress(*_GONE_OR_FOREIGN):
-        # Only files with the right name are examined: stat(2) hangs for those of an unreachable NFS server.
+        # Check the name first: stat(2) hangs for files on an unreachable NFS server.
         if os.path.basename(os.readlink(link)) in names and os.lstat(link).st_mode & stat.S_IWUSR:
             status = os.stat(link)
             return (status.st_dev, status.st_ino) in files

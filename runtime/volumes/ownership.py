@@ -15,10 +15,10 @@ _MAX_PASSWD_BYTES = 1 << 20
 
 
 async def give_added_volumes(engine: Engine, volumes: VolumeProvider, task_id: str, engine_id: str, image: str) -> None:
-    """Give the top directory of each added volume to the user of the task's main container, if root owns it.
+    """Make the main container's user own the root of each added volume, if root currently owns it.
 
-    The engine leaves a new volume to root unless the image has its path, and sets the owner when it creates the
-    container. So call this afterwards. `image` is one that the engine has. Raises EngineError.
+    The engine leaves a new volume owned by root unless the image contains its path. It sets the owner when it creates
+    the container, so call this afterwards. `image` must be present on the engine. Raises EngineError.
     """
     state = volumes.state()
     task = state.tasks.get(task_id)
@@ -34,7 +34,7 @@ async def give_added_volumes(engine: Engine, volumes: VolumeProvider, task_id: s
 
 
 async def _find_uid(engine: Engine, engine_id: str) -> int | None:
-    """Return the container's user ID; None for a name that the image lacks, which the engine refuses at the start."""
+    """Return the container's UID, or None if the image lacks the user name, which makes the start fail."""
     user = (await engine.inspect_setup(engine_id)).user.partition(":")[0]
     if user in ("", "root"):
         return 0
@@ -49,7 +49,7 @@ def _parse_id(text: str) -> int | None:
 
 
 async def _read_passwd(engine: Engine, engine_id: str) -> str:
-    """Return "" if the container has no such regular file of a plausible size."""
+    """Return the container's /etc/passwd, or "" if it is missing, too large or not a regular file."""
     archive = bytearray()
     try:
         async with engine.read_files(engine_id, "/etc/passwd") as chunks:

@@ -1,7 +1,8 @@
-"""Moves volumes that have data into this node's storage pool: the handovers with the reason `pool`.
+"""Moves volumes with existing data into this node's btrfs storage pool.
 
-The files are copied in passes while the apps run, and once more after they have stopped. The old copies stay the live
-ones until the cluster accepts `FinishHandover`, so a failure or a crash at any earlier point leaves the apps on them.
+The cluster requests a move as a handover with the reason `pool`. The files are copied in passes while the apps run, and
+once more after they have stopped. The old copies stay live until the cluster accepts `FinishHandover`, so after a
+failure or crash at any earlier point, the apps still use them.
 """
 
 from __future__ import annotations
@@ -46,22 +47,23 @@ from runtime.volumes.uses import ALIVE
 log = structlog.get_logger()
 
 SHORT_PASS_S = 2.0
-"""After a pass that is this short, the apps are stopped for the last one."""
+"""Once a pass takes less than this, the apps are stopped for the final pass."""
 RETRY_S = 5.0
 REST_S = 3600.0
-"""After a move that has stopped the apps in vain, further ones are given up at once for this long."""
+"""Cooldown after a move that stopped the apps and then failed. Further moves of the volumes fail immediately."""
 _POLL_S = 0.1
 _MOST_PASSES = 8
 _CLEAN_UP_S = 10.0
 
 Key = tuple[str, float]
-"""The id of a group, and the time at which its handover began."""
+"""Identifies a move by the volume group's ID and the start time of its handover."""
 
 
 def is_worth_another_pass(durations_s: Sequence[float], short_s: float = SHORT_PASS_S) -> bool:
-    """Whether a further pass would shorten the last one, given how long the passes have taken so far.
+    """Return whether another copy pass would shorten the final one, given the durations of the passes so far.
 
-    The second pass may still read all files that were written shortly before the first, so it is no measure.
+    The second pass may re-read all files that were written shortly before the first, so its duration is not
+    representative.
     """
     if not durations_s:
         return True
@@ -71,7 +73,10 @@ def is_worth_another_pass(durations_s: Sequence[float], short_s: float = SHORT_P
 
 
 class PoolMoves:
-    """Runs the handovers that the state asks of this node. `caught_up` returns once the replica has caught up."""
+    """Runs the pool moves that the cluster state assigns to this node.
+
+    `caught_up` returns once the local cluster state is up to date.
+    """
 
     def __init__(
         self,
@@ -100,7 +105,7 @@ class PoolMoves:
 
     def _plan_move(self, key: Key, group: VolumeGroup) -> tuple[str, Work]:
         async def move() -> None:
-            # After an error, the handover may have got further.
+            # Re-read the group, since the handover may have progressed before an error.
             present = _list_moves(self._fsm.state, self._parts.provider.node_id).get(key, group)
             await _Move(self._parts, present, key).run()
 
@@ -116,7 +121,10 @@ def _list_moves(state: State, node_id: str) -> dict[Key, VolumeGroup]:
 
 
 class _Parts(Struct, frozen=True):
-    """What all moves share. `late_failures`: by volume, the end of its REST_S and the reason of the failure."""
+    """Dependencies and state shared by all moves.
+
+    `late_failures` maps a volume to the end of its cooldown (REST_S) and the reason for the failure.
+    """
 
     engine: Engine
     provider: VolumeProvider
@@ -129,7 +137,10 @@ class _Parts(Struct, frozen=True):
 
 
 class _Staged(Struct, frozen=True):
-    """The growing copy of `source`. It is in the pool's `tmp`, so a crash leaves nothing that looks like a volume."""
+    """The in-progress copy of `source`.
+
+    It is in the pool's `tmp` directory, so a crash leaves nothing that looks like a volume.
+    """
 
     source: VolumeState
     subvolume: Path
@@ -137,7 +148,7 @@ class _Staged(Struct, frozen=True):
 
 
 class _Move:
-    """One handover. Its task is cancelled when the state no longer has the handover, for whatever reason."""
+    """The move of one volume group. Its task is cancelled when the handover leaves the state, for any reason."""
 
     def __init__(self, parts: _Parts, group: VolumeGroup, key: Key) -> None:
         self._parts = parts
@@ -145,7 +156,7 @@ class _Move:
         self._key = key
         self._group = group
         self._staged: dict[str, _Staged] = {}
-        # The next daemon arrives at the same names, and so can remove what a crash has left.
+        # The names are deterministic, so the next daemon can remove the leftovers of a crash.
         self._engine_names = {
             name: unique_name(provider.cluster_id, provider.node_id, name, repr(key), pooled=True)
             for name in group.volumes
@@ -161,9 +172,9 @@ class _Move:
                 await self._clean_up()
 
     async def _attempt(self) -> str:
-        """Move the volumes. It returns only if that fails, with the reason."""
+        """Move the volumes. Returns only on failure, with the reason; on success the task is cancelled."""
         if self._group.is_stopping:
-            # The passes are lost, and the apps must not wait for a whole copy.
+            # The earlier passes are lost, and the stopped apps must not wait for a full copy.
             return "the daemon restarted during the move"
         failures, first = self._parts.late_failures, self._group.volumes[0]
         if first not in failures or failures[first][0] <= trio.current_time():
@@ -188,18 +199,18 @@ class _Move:
             return explain(error)
 
     def _read_group(self) -> VolumeGroup:
-        """The group as it is now, or as it was last. Its epoch changes with its fence, and volumes may leave it."""
+        """Return the current or last known volume group. Fencing changes its epoch, and volumes may leave it."""
         self._group = _list_moves(self._provider.state(), self._provider.node_id).get(self._key, self._group)
         return self._group
 
     def _list_outside(self) -> list[str]:
-        """The group's volumes that are not in the pool."""
+        """Return the group's volumes that are not yet in the pool."""
         state, node_id = self._provider.state(), self._provider.node_id
         copies = (find_live_copy(state, name, node_id) for name in self._read_group().volumes)
         return [copy.volume for copy in copies if copy is not None and not is_pooled(copy.engine_name)]
 
     async def _copy_while_running(self) -> None:
-        """Return when the cluster has stopped the apps. It refuses while a job runs, so passes go on until then."""
+        """Run copy passes until the cluster has stopped the apps. It refuses to stop them while a job is running."""
         await self._stage()
         began_s, durations_s = trio.current_time(), list[float]()
         while not self._read_group().is_stopping:
@@ -210,7 +221,7 @@ class _Move:
             durations_s.append(trio.current_time() - before_s)
             if not is_worth_another_pass(durations_s) and self._must_wait():
                 await self._wait_until(lambda: not self._must_wait())
-                # The passes so far lack what was written meanwhile.
+                # The earlier passes miss the writes made during the wait.
                 began_s, durations_s = trio.current_time(), []
             elif not is_worth_another_pass(durations_s):
                 await self._refuse_strangers()
@@ -243,7 +254,9 @@ class _Move:
         await pool.make_room(total_bytes)
 
     async def _measure(self, name: str, source: VolumeState) -> int:
-        """The bytes that the volume takes. Raises OSError if its size limit, which the pool enforces, is lower."""
+        """Return the volume's allocated bytes. Raises OSError if that exceeds its size limit, which the pool
+        enforces.
+        """
         used_bytes = await trio.to_thread.run_sync(count_allocated, Path(source.path), abandon_on_cancel=True)
         volume = self._provider.find(name)
         if volume is not None and volume.size_bytes is not None and used_bytes > volume.size_bytes:
@@ -253,20 +266,20 @@ class _Move:
         return used_bytes
 
     async def _copy_once(self) -> bool:
-        """Make a pass over all volumes, and return whether it has noticed no change."""
+        """Run one copy pass over all volumes, and return whether no concurrent change was detected."""
         exact = [await trio.to_thread.run_sync(self._staged[name].tree.update) for name in self._list_outside()]
-        # Also after early passes, so that little is left to write when the apps wait.
+        # Sync after early passes too, so that little is left to write while the apps are stopped.
         await trio.to_thread.run_sync(btrfs.sync, self._parts.pool.root)
         return all(exact)
 
     async def _refuse_strangers(self) -> None:
-        """Raise VolumeBusy if a container writes to the volumes that the cluster would not stop."""
+        """Raise VolumeBusy if a container that this node does not manage writes to the volumes."""
         for container, own in await self._list_writers():
             if not own:
                 raise VolumeBusy(f"container {container}, which this node does not manage, writes to the volumes")
 
     async def _list_writers(self) -> list[tuple[str, bool]]:
-        """The names of the containers that write to the old copies, each with whether it is this node's."""
+        """Return the name of each container that writes to the old copies, and whether this node manages it."""
         sources, provider = {each.source.name for each in self._staged.values()}, self._provider
         return [
             (container.name, labels.is_own(container.labels, provider.cluster_id, provider.node_id))
@@ -275,12 +288,12 @@ class _Move:
         ]
 
     async def _switch(self) -> str:
-        """Make the copies exact, and have the cluster switch to them. It returns only if the cluster refuses."""
+        """Run the final pass, and ask the cluster to switch to the new copies. Returns only if it refuses."""
         async with AsyncExitStack() as stack:
             for name in self._list_outside():
                 await stack.enter_async_context(self._parts.data.holding_still(name))
             stack.callback(self._note_switched)
-            # The engine is asked, too: a container may outlive the cluster's record of its task.
+            # Also check the engine below: a container may outlive the cluster's record of its task.
             await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
             while await self._list_writers():
                 await self._refuse_strangers()
@@ -295,7 +308,10 @@ class _Move:
             return await self._finish()
 
     def _note_switched(self) -> None:
-        """Let the old copies be removed although the apps start here again, which would count as a write to them."""
+        """Mark the old copies as superseded, so that restarting the apps here does not count as a write to them.
+
+        Such a write would prevent their removal.
+        """
         for name, engine_name in self._engine_names.items():
             copy = find_live_copy(self._provider.state(), name, self._provider.node_id)
             if copy is not None and copy.engine_name == engine_name:
@@ -321,7 +337,7 @@ class _Move:
             await trio.sleep(_POLL_S)
 
     async def _give_up(self, problem: str) -> None:
-        """Propose the end of the handover, until the state shows it."""
+        """Keep proposing to cancel the handover, until the state reflects that."""
         log.warning("volumes_not_pooled", volumes=self._group.volumes, reason=problem)
         while True:
             await try_command(
@@ -330,9 +346,9 @@ class _Move:
             await trio.sleep(RETRY_S)
 
     async def _clean_up(self) -> None:
-        """Remove the subvolumes of the passes, and new copies that the cluster can no longer accept."""
+        """Remove the staging subvolumes, and any new copies that the cluster can no longer accept."""
         state, node_id = self._provider.state(), self._provider.node_id
-        # While the state has the handover, an unanswered FinishHandover may still be committed.
+        # While the handover is in the state, a FinishHandover that got no response may still be committed.
         unused = [] if self._key in _list_moves(state, node_id) else list(self._engine_names.values())
         live = {copy.engine_name for copy in state.live_copies.values()}
         try:

@@ -1,4 +1,8 @@
-"""Finds the engine's volume that a container mounts, and creates it only if the volume has never had data here."""
+"""Maps the cluster's volumes to the container engine's volumes on this node.
+
+An engine volume is created only if the volume has never had data on this node, so missing data is never silently
+replaced by an empty volume. A copy is a volume's data on one node; the live copy is the copy that containers mount.
+"""
 
 from __future__ import annotations
 
@@ -50,18 +54,19 @@ ProvideFolder = Callable[[Volume], Awaitable[VolumeState]]
 
 
 class VolumeProvider:
-    """Provides volumes as the cluster's state describes them. Methods that use the engine raise EngineError.
+    """Provides engine volumes as the cluster state describes them. Methods that use the engine raise EngineError.
 
     Args:
-        state: returns the present state of this node's replica.
+        state: returns this node's current copy of the cluster state.
         mounts: returns the names of the volumes that a task mounts.
-        unseal: decrypts what is sealed for the cluster's members, and raises CryptoError if it cannot.
-        urls: checks the servers of guarded volumes; by default no address of a node is allowed.
-        pool: has the copies whose names are pooled; None if this node has no pool.
-        provide_folder: returns the engine's volume for a volume of type `folder`, and raises as `engine_volume`.
+        unseal: decrypts data that was encrypted for the cluster's members, and raises CryptoError if it cannot.
+        urls: validates the server addresses of guarded network volumes. By default, no node's address is allowed.
+        pool: the storage pool that holds pooled copies; None if this node has no pool.
+        provide_folder: returns the engine volume for a volume of type `folder`, and raises the same errors as
+            `engine_volume`.
 
     Attributes:
-        uses: the uses of volumes on this node.
+        uses: tracks how volumes are being used on this node.
     """
 
     def __init__(
@@ -93,25 +98,25 @@ class VolumeProvider:
         self.uses = VolumeUses(engine, self._own, mounts, partial(_name_live_copy, state, node_id))
 
     def find(self, name: str) -> Volume | None:
-        """The cluster's volume of a name."""
+        """Return the cluster's volume with this name, or None."""
         return self.state().volumes.get(name)
 
     async def provide(self, mounts: Iterable[VolumeMount]) -> dict[str, str]:
-        """Make volumes available for a new container, and return the engine's names of those that have one, by volume.
+        """Make volumes available for a new container, and return their engine names by volume name.
 
-        Raises as `engine_volume`.
+        Volumes that need no engine volume are omitted. Raises the same errors as `engine_volume`.
         """
         names = dict.fromkeys(mount.name for mount in mounts if is_of_engine(self.find(mount.name)))
         return {name: (await self.engine_volume(name)).name for name in names}
 
     async def engine_volume(self, name: str) -> VolumeState:
-        """The engine's volume that containers mount as `name`.
+        """Return the engine volume that containers mount as `name`, creating it if the volume is new.
 
         Raises:
-            VolumeNotHere: the volume has had data here, which is missing. The message says how to go on.
-            VolumeBusy: the cluster cannot record a new copy now, or a container of another node writes to the data,
-                or the storage pool is not available.
-            InvalidSpec: the volume's size must be enforced, but cannot be, or its server is not allowed.
+            VolumeNotHere: the volume had data on this node, but it is missing. The message explains how to proceed.
+            VolumeBusy: the cluster cannot record a new copy now, a container of another node writes to the data, or the
+                storage pool is unavailable.
+            InvalidSpec: the volume's size limit must be enforced but cannot be, or its server is not allowed.
         """
         volume = self.find(name)
         if volume is not None and volume.type == "folder":
@@ -121,7 +126,7 @@ class VolumeProvider:
         if not records_copies(self.state()):
             return await made_whole(name, await self._provide_legacy(name))
         if volume is not None and volume.is_remote:
-            # The options of an engine's volume never change, so a server with a new address needs a new one.
+            # An engine volume's options cannot change, so a new server address needs a new engine volume.
             address = await self._resolve_server(volume) if volume.is_guarded else ""
             if self.find(name) != volume:
                 raise _changed(name)
@@ -133,10 +138,10 @@ class VolumeProvider:
             raise VolumeBusy(f"waits for volume {name!r}: {error}") from error
 
     async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
-        """Check before a start that the container mounts the data of its local volumes.
+        """Verify before a start that the container mounts the current data of its local volumes.
 
-        An engine creates the missing volumes of a container that starts, empty. Raises as `engine_volume`, and
-        ContainerNotFound after it has removed a container that was created for other data.
+        Otherwise the engine would create any missing volume as an empty one. Raises the same errors as `engine_volume`.
+        If the container was created for different data, removes it and raises ContainerNotFound.
         """
         written = set()
         for mount in mounts:
@@ -150,7 +155,7 @@ class VolumeProvider:
             raise ContainerNotFound("the container was created for other data of its volumes")
 
     async def existing(self, name: str) -> VolumeState | None:
-        """The engine's volume with the volume's data on this node; None if there is none. Creates nothing."""
+        """Return the engine volume that holds the volume's data on this node, or None. Never creates one."""
         copy = find_live_copy(self.state(), name, self.node_id)
         if copy is not None:
             return await self.find_copy(copy.engine_name)
@@ -160,38 +165,38 @@ class VolumeProvider:
         return None
 
     async def local_volumes(self) -> Mapping[str, VolumeState]:
-        """The engine's volumes with data of local volumes, of any node or cluster, by engine name.
+        """Return all engine volumes that hold local volume data, of any node or cluster, by engine name.
 
-        A volume that the engine has created by itself, or a person with `docker volume create`, lacks the labels.
-        The volumes of a pool that is not available are left out.
+        Volumes created by the engine itself or with `docker volume create` lack Hivemind's labels, and are omitted. So
+        are pooled volumes while the pool is unavailable.
         """
         return {**await self.list_plain(), **(await self.list_pooled() or {})}
 
     async def list_plain(self) -> Mapping[str, VolumeState]:
-        """Return those of `local_volumes` that are outside the pool."""
+        """Return the subset of `local_volumes` that is outside the storage pool."""
         listed = await self._engine.list_volumes({})
         volumes = [each for each in listed if labels.VOLUME in each.labels and not is_pooled(each.name)]
         return await trio.to_thread.run_sync(_with_data, volumes) if volumes else {}
 
     async def list_pooled(self) -> Mapping[str, VolumeState] | None:
-        """Return those of `local_volumes` that are in the pool; None while the pool is not available."""
+        """Return the subset of `local_volumes` that is in the storage pool, or None if the pool is unavailable."""
         try:
             return {} if self._pooled is None else await self._pooled.list()
         except PoolFailed:
             return None
 
     async def find_copy(self, engine_name: str) -> VolumeState | None:
-        """Return the copy of that name; None if this node does not have it. Raises PoolFailed if it cannot tell."""
+        """Return the copy `engine_name`, or None if this node lacks it. Raises PoolFailed if that is unknown."""
         if is_pooled(engine_name) and self._pooled is not None:
             return (await self._pooled.list()).get(engine_name)
         return (await self.list_plain()).get(engine_name)
 
     def new_name(self, name: str, *, pooled: bool = False) -> str:
-        """The engine's name for a copy that is filled before the cluster has a record of it."""
+        """Generate an engine name for a new copy that is filled before the cluster records it."""
         return unique_name(self.cluster_id, self.node_id, name, secrets.token_hex(16), pooled=pooled)
 
     async def create_copy(self, name: str, engine_name: str, *, like: str) -> VolumeState:
-        """Create the copy that `new_name` has named, with the settings of the volume `like`."""
+        """Create an empty copy under a name from `new_name`, with the settings of the volume `like`."""
         return await self._create(name, engine_name, like=like)
 
     async def create_from(self, name: str, engine_name: str, source: Path, *, like: str) -> VolumeState:
@@ -202,10 +207,10 @@ class VolumeProvider:
         return await self._create_pooled(name, engine_name, like, source)
 
     async def follow_sizes(self, pooled: Mapping[str, VolumeState]) -> None:
-        """Give the live copies among `pooled` the limits that their volumes have now."""
+        """Apply each volume's current size limit to its live copy among `pooled`."""
         state = self.state()
         for found in pooled.values():
-            # Not by its label: a kept copy may have become the data of another volume.
+            # Do not use the label: a retained copy may have become the data of another volume.
             copies = (state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, found.name))
             name = next((copy.volume for copy in copies if copy.node_id == self.node_id), "")
             if (volume := state.volumes.get(name)) is not None:
@@ -218,7 +223,7 @@ class VolumeProvider:
                     end_problem("volume_not_limited", subject=name)
 
     async def remove(self, engine_name: str) -> None:
-        """Remove an engine's volume with its data. Raises VolumeInUse, and may raise VolumeNotFound."""
+        """Remove an engine volume and its data. Raises VolumeInUse, and may raise VolumeNotFound."""
         if is_pooled(engine_name):
             await self._require_pool().remove(engine_name)
         else:
@@ -229,8 +234,11 @@ class VolumeProvider:
         await self.record(name, RenewCopy(name, self.node_id, found.name, load))
 
     async def _provide_copy(self, name: str) -> VolumeState:
-        """No container starts before the cluster has recorded the copy. Otherwise the node could be replaced after a
-        container has written, and its successor would create the copy again."""
+        """Return the volume's live copy, first creating it and recording it in the cluster if necessary.
+
+        No container may start before the cluster has recorded the copy. Otherwise the node could be replaced after a
+        container has written data, and its successor would create the copy again.
+        """
         if find_live_copy(self.state(), name, self.node_id) is None:
             legacy = await self.existing(name)
             await self.record(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
@@ -274,7 +282,10 @@ class VolumeProvider:
                 log.warning("missing_volume_not_reported", volume=copy.volume, reason=str(error))
 
     async def _refuse_strangers(self, name: str, found: VolumeState) -> None:
-        """The containers of this machine's former node or cluster may still run on a copy that was theirs."""
+        """Raise VolumeBusy if a container that this node does not manage still writes to the copy.
+
+        Containers of this machine's former node or cluster may still be running on a copy that used to be theirs.
+        """
         for container in await self._engine.list({}):
             is_own = labels.is_own(container.labels, self.cluster_id, self.node_id)
             if not is_own and container.status in ALIVE and found.name in container.writes:
@@ -284,7 +295,7 @@ class VolumeProvider:
                 )
 
     async def record(self, name: str, command: AnyCommand) -> None:
-        """Have the cluster record something about the data of a volume. Raises VolumeBusy."""
+        """Commit a command about a volume's data to the cluster. Raises VolumeBusy unless it is accepted."""
         attempt = await try_command(self._proposer, command)
         if not attempt.is_accepted:
             when = "" if attempt.is_answered else " now"
@@ -295,7 +306,10 @@ class VolumeProvider:
         return next((each for each in volumes if IDENTIFIED not in each.labels and not each.on_demand), None)
 
     async def _provide_legacy(self, name: str) -> VolumeState:
-        """Below feature level 4 the node may return to an older version, which must find the volume by its name."""
+        """Provide the volume under its legacy engine name.
+
+        Below feature level 4, the node may be downgraded to an older version, which must find the volume by that name.
+        """
         found = await self._create(name, legacy_name(self.cluster_id, self.node_id, name), legacy=True)
         if labels.is_own(found.labels, self.cluster_id, self.node_id) and found.labels.get(labels.VOLUME) == name:
             return found
@@ -306,7 +320,7 @@ class VolumeProvider:
         return unique_name(self.cluster_id, self.node_id, name, seed)
 
     async def _resolve_server(self, volume: Volume) -> str:
-        """An allowed address of the volume's server. Raises InvalidSpec if it has none."""
+        """Resolve the volume's server to an allowed IP address. Raises InvalidSpec if there is none."""
         host = (volume.server or "").strip("[]")
         try:
             addresses = await self._urls.addresses(host, None, cluster=self.state())
@@ -314,11 +328,12 @@ class VolumeProvider:
             raise InvalidSpec(f"volume {volume.name}: {error}") from None
         except OSError as error:
             raise EngineError(f"volume {volume.name}: server {host}: {error.strerror or error}") from None
-        # IPv4 first, as in Docker. The lowest one, so that the order of DNS records makes no further engine volumes.
+        # Prefer IPv4, as Docker does. Pick the lowest address, so that reordered DNS records create no extra engine
+        # volumes.
         return str(min(addresses, key=lambda address: (address.version, int(address))))
 
     def _open_passwords(self, volume: Volume | None) -> Volume | None:
-        """`volume` with the passwords in its mount options. Raises InvalidSpec if this node cannot decrypt them."""
+        """Return `volume` with the passwords in its mount options decrypted. Raises InvalidSpec on failure."""
         if volume is None or volume.mount_options_sealed is None:
             return volume
         if self._unseal is not None:
@@ -332,7 +347,7 @@ class VolumeProvider:
     async def _create(
         self, name: str, engine_name: str, *, like: str = "", legacy: bool = False, address: str = ""
     ) -> VolumeState:
-        """Create an engine's volume, or return the one of that name. `address`: see `driver_options`."""
+        """Create an engine volume, or return the existing one with that name. For `address`, see `driver_options`."""
         if is_pooled(engine_name):
             return await self._create_pooled(name, engine_name, like)
         volume, own = self.find(like or name), self._make_labels(name, like, legacy=legacy)
@@ -373,7 +388,7 @@ class VolumeProvider:
 
 
 async def made_whole(name: str, found: VolumeState) -> VolumeState:
-    """Return `found` after undoing a restore or a sync that a crash has left half done. Raises VolumeBusy."""
+    """Roll back any restore or sync that a crash interrupted, and return `found`. Raises VolumeBusy."""
     directory = Path(found.path)
     if is_unfinished(directory):
         try:
@@ -394,7 +409,7 @@ def _name_live_copy(state: Callable[[], State], node_id: str, volume: str) -> st
 
 
 def _with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:
-    # The process engine also lists a folder that a person has copied or renamed, but containers never get that one.
+    # The process engine also lists directories that were copied or renamed by hand, but containers never mount those.
     local = (each for each in volumes if not each.on_demand and not _is_elsewhere(each))
     return {each.name: each for each in local if not _has_vanished(each.path)}
 
@@ -405,10 +420,11 @@ def _is_elsewhere(volume: VolumeState) -> bool:
 
 
 def _has_vanished(directory: str) -> bool:
-    """Whether an engine's volume has lost its directory. False where the daemon cannot see the engine's files."""
+    """Return whether an engine volume's directory is gone. False if the daemon cannot see the engine's files."""
     volume_folder = os.path.dirname(directory)
     all_volumes = os.path.dirname(volume_folder)
-    # Docker lists a volume whose folder was removed until it restarts. Its own index shows that it is on this machine.
+    # Docker keeps listing a volume with a deleted directory until it restarts. Its metadata.db shows that it is on this
+    # machine.
     sees_files = os.access(volume_folder, os.X_OK) or (
         not os.path.lexists(volume_folder) and os.path.exists(os.path.join(all_volumes, "metadata.db"))
     )

@@ -1,16 +1,16 @@
-"""The data of a local volume, as the gateway fetches and changes it on any node.
+"""Result types and errors for operations on volume data, on this node or through the volume gateway.
 
 VolumeError
-├── VolumeUnreachable    temporary: the volume's node, or its engine, does not answer
-├── VolumeNotHere        the node has no data of the volume
+├── VolumeUnreachable    temporary: the volume's node or its engine does not respond
+├── VolumeNotHere        the node has no data for the volume
 ├── VolumeUnsupported    the daemon cannot read the volume's files from where it runs
-├── VolumeBusy           temporary: another operation uses the volume
+├── VolumeBusy           temporary: another operation is using the volume
 ├── ArchiveRefused       the archive is incomplete or damaged, or the directory was deleted while it was read
-├── VolumeStorageFull    temporary: the disk of the volume's node has no room
-├── DumpFailed           the command that makes or loads a dump has failed, or could not run
+├── VolumeStorageFull    temporary: the disk of the volume's node is full
+├── DumpFailed           the command that creates or loads a dump failed, or could not run
 ├── DatabaseFailed       PostgreSQL could not restore or convert the data
-├── BackupMissing        there is no such schedule, or no backup of that name
-└── BackupStoreFailed    the store of scheduled backups does not answer, or refuses
+├── BackupMissing        there is no such schedule, or no backup with that name
+└── BackupStoreFailed    the store for scheduled backups does not respond, or rejects the request
 """
 
 from __future__ import annotations
@@ -21,36 +21,36 @@ from msgspec import Struct
 
 Compression = Literal["gzip", "zstd"]
 FAILURE_MARK = b"\0hivemind-failure\0"
-"""Precedes the error at the end of an archive that the API breaks off. HTTP has no other place for it by then."""
+"""Marks the error message that the API appends to an aborted archive download. The HTTP status was already sent."""
 
 
 class VolumeContents(Struct, frozen=True):
-    """`size_bytes` counts the bytes of regular files; `files` counts everything but directories."""
+    """The size of a volume's data. `size_bytes` sums the regular files; `files` counts all but directories."""
 
     size_bytes: int
     files: int
 
 
 class ArrivedData(VolumeContents, frozen=True, omit_defaults=True):
-    """The contents after a restore, a copy or a move.
+    """The result of restoring, copying or moving a volume's data.
 
-    `engine_name` is the new copy that has them, which the cluster must record. It is "" if they have replaced those of
-    the live copy, as they do below feature level 4 and on nodes of version 0.4.
+    `engine_name` is the new copy that holds the data, which the cluster must record. It is "" if the data replaced the
+    contents of the live copy, as happens below feature level 4 and on nodes of version 0.4.
     """
 
     engine_name: str = ""
 
 
 class LoadedDump(VolumeContents, frozen=True, omit_defaults=True):
-    """A restored dump. `remark` says what has become of the data before, and what else the user should know."""
+    """The result of restoring a dump. `remark` says what happened to the previous data, among other notices."""
 
     remark: str = ""
 
 
 class StoredBackup(Struct, frozen=True, omit_defaults=True):
-    """An archive or a dump that a backup schedule made and that is still in its store.
+    """An archive or dump that a backup schedule created and that is still in its store.
 
-    `earlier_bytes`: for an incremental backup, the size of the earlier data of its chain. Older versions leave it out.
+    For an incremental backup, `earlier_bytes` is the size of the earlier data in its chain. Older versions omit it.
     """
 
     name: str
@@ -59,12 +59,12 @@ class StoredBackup(Struct, frozen=True, omit_defaults=True):
 
     @property
     def total_bytes(self) -> int:
-        """How much a restore reads."""
+        """The number of bytes that a restore must read."""
         return self.size_bytes + self.earlier_bytes
 
 
 class VolumeError(Exception):
-    """Base; the text is for the user, the code for the node that asked."""
+    """Base class of volume errors. The message is for the user; `code` identifies the type to the calling node."""
 
     code: ClassVar[str] = "error"
 

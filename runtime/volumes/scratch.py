@@ -1,11 +1,11 @@
-"""Scratch directories: which volumes of the engine a replica needs for them, and their mounts. Pure.
+"""Computes the engine volumes and mounts for a replica's scratch directories. Does no I/O.
 
-A directory on disk is an engine's volume, so that it outlives its container. So is a directory in memory with a name,
-which several containers may share; the engine keeps its files while a container that mounts it runs. A directory in
-memory without a name is a tmpfs of its container.
+An on-disk scratch directory is an engine volume, so that it outlives its container. A named in-memory directory is also
+an engine volume, since several containers may share it; the engine keeps its files while any container that mounts it
+is running. An unnamed in-memory directory is a tmpfs of its container.
 
-The anonymous volumes of jobs and hooks end with their attempt, so they are handled here, too. Those of replicas have
-become named volumes by then (see `anonymous`).
+The anonymous volumes of jobs and hooks last only for one attempt, so they are handled here too. A replica's anonymous
+volumes have already been converted to named volumes at this point (see `anonymous`).
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from runtime.engine.base import Mount
 
 
 class ScratchVolume(Struct, frozen=True):
-    """An engine's volume for a scratch directory, with the options of the engine's `local` driver.
+    """An engine volume for a scratch directory, with the options for the engine's `local` driver.
 
-    `mode` is None if the directory gets the permissions that it has in the image.
+    `mode` is None if the directory inherits its permissions from the image.
     """
 
     name: str
@@ -32,7 +32,7 @@ class ScratchVolume(Struct, frozen=True):
 
 
 def scratch_volumes(container: Mounting, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
-    """The volumes that must exist before the container is created. `name` is as in `scratch_mounts`."""
+    """Yield the scratch volumes to create before the container. `name` is as in `scratch_mounts`."""
     for i, mount in enumerate(container.scratch):
         if not _is_tmpfs(mount):
             engine_name, mode = _engine_name(mount, task_id, name, i), _mode(mount)
@@ -42,7 +42,10 @@ def scratch_volumes(container: Mounting, task_id: str, name: str = "") -> Iterat
 
 
 def scratch_mounts(container: Mounting, task_id: str, name: str = "") -> Iterator[Mount]:
-    """The engine's mounts. `name` is that of a sidecar or init container; the main container has none."""
+    """Yield the engine mounts for a container's scratch directories and anonymous volumes.
+
+    `name` identifies a sidecar or init container, and is empty for the main container.
+    """
     for i, mount in enumerate(container.scratch):
         if _is_tmpfs(mount):
             yield Mount(
@@ -71,14 +74,16 @@ def _is_tmpfs(mount: ScratchMount) -> bool:
 
 
 def _engine_name(mount: ScratchMount, task_id: str, container: str, index: int) -> str:
-    # Names have no capitals, so a directory without a name never gets the volume of another.
+    # User-given names have no capital letters, so this generated name never collides with one.
     return labels.scratch_name(task_id, mount.name or f"{container}S{index}")
 
 
 def _mode(mount: ScratchMount) -> int:
-    """By default, all users may write. In a directory of one container, as in /tmp, they may only delete their own
-    files; programs such as Ruby's `tmpdir` insist on that. Containers that share a directory may replace each other's
-    files, as in Kubernetes."""
+    """Return the directory's permission bits. By default, all users may write.
+
+    A directory of a single container gets the sticky bit, like /tmp, which programs such as Ruby's `tmpdir` require.
+    Containers that share a directory may replace each other's files, as in Kubernetes.
+    """
     if mount.mode is not None:
         return int(mount.mode, 8)
     return 0o1777 if mount.name is None else 0o777

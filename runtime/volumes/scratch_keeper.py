@@ -1,4 +1,4 @@
-"""Creates the engine's volumes for scratch directories, and removes them after the end of their replica."""
+"""Creates the engine volumes for scratch directories, and removes them after their replica has ended."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ log = structlog.get_logger()
 
 
 class ScratchKeeper:
-    """`is_here(task_id)`: whether the task is on this node, or has containers here.
+    """Creates this node's scratch volumes, and removes those of ended tasks.
 
-    `is_adopted(name)`: whether the engine's volume has turned out to be an anonymous volume, whose data must stay.
+    `is_here(task_id)` returns whether the task is assigned to this node or has containers here. `is_adopted(name)`
+    returns whether the engine volume was adopted as an anonymous volume, whose data must be kept.
     """
 
     def __init__(
@@ -36,14 +37,14 @@ class ScratchKeeper:
         self._engine = engine
         self._own = {**labels.own_labels(cluster_id, node_id), labels.SCRATCH: "yes"}
         self._is_here = is_here
-        # The tasks with volumes, as far as known: others need no cleaning when they end.
+        # The tasks known to have scratch volumes. Other tasks need no cleanup when they end.
         self._tasks: set[str] = set()
         self._ended = trio.Event()
 
     async def provide(
         self, container: Mounting, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
-        """Create the volumes that do not exist yet. The arguments are those of `ContainerFiles.provide`."""
+        """Create any missing scratch volumes for a container. The arguments are as in `ContainerFiles.provide`."""
         if not (container.scratch or container.anonymous_volumes):
             return
         has_memory = self._engine.name != "process"
@@ -59,15 +60,15 @@ class ScratchKeeper:
                 await self._engine.set_access(volume, Access(mode=wanted.mode, gid=fs_group), image=image)
 
     def ended(self, task_id: str) -> None:
-        """Remove the task's volumes soon: it has left this node, and so have its containers."""
+        """Schedule the removal of a task's volumes, after the task and its containers have left this node."""
         if task_id in self._tasks:
             self._ended.set()
 
     async def run(self, *, pause_s: float) -> None:
-        """Remove the volumes of ended tasks until cancelled, first those that ended while the daemon was away.
+        """Remove the volumes of ended tasks until cancelled, including tasks that ended while the daemon was down.
 
-        Call it once the replica of the cluster's state has caught up: an old one may lack tasks that are here. After a
-        failure, the volumes are tried again after `pause_s`.
+        Call this only after the local cluster state has caught up, since a stale state may lack tasks that are on this
+        node. Failed removals are retried after `pause_s`.
         """
         while True:
             self._ended = trio.Event()
@@ -75,12 +76,12 @@ class ScratchKeeper:
                 await self._ended.wait()
 
     async def remove_all(self) -> None:
-        """Remove all volumes, once this node's containers are gone for good."""
+        """Remove all scratch volumes. Call this after the node's containers are permanently gone."""
         self._is_here = lambda task_id: False
         await self._clean()
 
     async def _clean(self) -> bool:
-        """Remove the volumes of all tasks that are not here. False if some could not be removed yet."""
+        """Remove the volumes of all tasks that have left this node. Return False if some could not be removed yet."""
         complete = True
         try:
             for volume in await self._engine.list_volumes(self._own):

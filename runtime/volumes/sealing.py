@@ -1,8 +1,8 @@
-"""Encrypts archives with a passphrase, in pieces.
+"""Streaming encryption and decryption of archives with a passphrase.
 
-A sealed archive consists of `MAGIC`, the salt for argon2id, the header of libsodium's secretstream
-(XChaCha20-Poly1305), and the encrypted pieces, each after its length in 4 bytes, big-endian. The last piece is marked
-as final, so that truncated archives are rejected.
+A sealed (encrypted) archive consists of `MAGIC`, the argon2id salt, the header of libsodium's secretstream
+(XChaCha20-Poly1305), and the encrypted chunks. Each chunk is preceded by its length as 4 big-endian bytes. The last
+chunk is tagged as final, so truncated archives are rejected.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ class SealBroken(Exception):
 
 
 class KeyUnavailable(StoreError):
-    """The key cannot be derived now. Like other errors of a store, this says nothing about the backup."""
+    """The key cannot be derived at the moment. Like other store errors, this does not mean that the backup is bad."""
 
 
 class Key(Struct, frozen=True):
-    """The key of a passphrase with one salt.
+    """An encryption key derived from a passphrase, with its salt.
 
-    Many archives may share it: each has a random header of 192 bits, from which its subkey and its nonces follow.
+    Many archives may share a key: each has a random 192-bit header, from which its subkey and nonces are derived.
     """
 
     salt: bytes
@@ -52,7 +52,10 @@ class Key(Struct, frozen=True):
 
 
 def derive_key(passphrase: bytes, salt: bytes) -> Key:
-    """Block for about a second, unless this process has derived the key before. Raises KeyUnavailable."""
+    """Derive a key from a passphrase and a salt. Raises KeyUnavailable.
+
+    Blocks for about a second, unless this process has derived the same key before.
+    """
     try:
         return Key(salt, key_derivation.derive(passphrase, salt, OPERATIONS, MEMORY_BYTES))
     except key_derivation.DerivationFailed as error:
@@ -70,7 +73,7 @@ class Sealer:
         self._out = bytearray(MAGIC + key.salt + header)
 
     def seal(self, data: bytes) -> bytes:
-        """Add plain data, and return the sealed bytes that are ready."""
+        """Add plaintext, and return any ciphertext that is ready."""
         self._waiting += data
         while len(self._waiting) > PIECE_BYTES:
             self._push(bytes(self._waiting[:PIECE_BYTES]), stream.crypto_secretstream_xchacha20poly1305_TAG_MESSAGE)
@@ -78,7 +81,7 @@ class Sealer:
         return self._given()
 
     def finish(self) -> bytes:
-        """The remaining sealed bytes, including the final piece."""
+        """Return the remaining ciphertext, including the final chunk."""
         self._push(bytes(self._waiting), _FINAL)
         return self._given()
 
@@ -92,9 +95,9 @@ class Sealer:
 
 
 def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
-    """Decrypt a sealed archive, of which MAGIC was read already. Yields plain pieces.
+    """Decrypt a sealed archive whose MAGIC has already been read, and yield the plaintext in chunks.
 
-    Raises SealBroken, and with a passphrase KeyUnavailable.
+    Raises SealBroken, or KeyUnavailable if a key must be derived from a passphrase and cannot be.
     """
     with _translate_errors():
         _, state, (piece, tag) = _open_start(sealed, passphrase)
@@ -109,13 +112,13 @@ def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
 
 
 def find_key(sealed: IO[bytes], passphrase: bytes) -> Key:
-    """Return the key that opens the start of an archive. Arguments and errors are those of `opened`."""
+    """Return the key that decrypts the start of an archive. Arguments and errors are as in `opened`."""
     with _translate_errors():
         return _open_start(sealed, passphrase)[0]
 
 
 def _open_start(sealed: IO[bytes], passphrase: bytes | Key) -> tuple[Key, _State, tuple[bytes, int]]:
-    """Return the key, the state of the stream, and the first piece with its tag."""
+    """Decrypt the first chunk. Return the key, the stream state, and the chunk with its tag."""
     salt, header = read_exactly(sealed, SALT_BYTES), read_exactly(sealed, _HEADER_BYTES)
     if len(header) < _HEADER_BYTES:
         raise SealBroken("the archive is truncated: its header is incomplete")
@@ -137,7 +140,7 @@ def _open_start(sealed: IO[bytes], passphrase: bytes | Key) -> tuple[Key, _State
 
 
 def _read_chunk(sealed: IO[bytes]) -> bytes | None:
-    """Return the next encrypted piece; None at the end."""
+    """Return the next encrypted chunk, or None at the end."""
     if not (length := read_exactly(sealed, _LENGTH_BYTES)):
         return None
     if (size := int.from_bytes(length, "big")) > _MOST_BYTES:

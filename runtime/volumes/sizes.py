@@ -1,4 +1,4 @@
-"""Measures the data of volumes. The functions block, so call them in a worker thread."""
+"""Measures the size of volume data. The functions block, so call them in a worker thread."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.volumes.archive import contents
 
 
 def count_allocated(root: Path) -> int:
-    """The bytes that the files in `root` take on disk. Deleted files are skipped. Raises OSError."""
+    """Return the disk space that the files under `root` occupy, skipping deleted files. Raises OSError."""
     total_bytes, linked, folders = 0, set[int](), [str(root)]
     while folders:
         with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folders.pop()) as entries:
@@ -30,7 +30,7 @@ def count_allocated(root: Path) -> int:
 
 
 def measure(root: Path) -> CopySize | None:
-    """The contents of `root` and their newest modification; None if the daemon cannot read them."""
+    """Return the size, file count and latest modification time under `root`, or None if it is unreadable."""
     try:
         counted, changed_at_s = contents(root), root.stat().st_mtime
         folders = [str(root)]
@@ -43,5 +43,5 @@ def measure(root: Path) -> CopySize | None:
                         folders.append(entry.path)
     except OSError:
         return None
-    # Programs may give their files any time, also one that no calendar has.
+    # Clamp the time, because programs may set any timestamp, including one that is not a valid date.
     return CopySize(counted.size_bytes, counted.files, max(0.0, min(changed_at_s, time.time())))

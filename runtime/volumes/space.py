@@ -1,7 +1,8 @@
 """Measures the free space of the volumes that this node's containers write to.
 
-It asks the file system (statvfs), and reads no directory. For a directory with a project quota, XFS and ext4 answer
-with the quota and what is left of it. A volume in the pool has the space of the pool, or of its limit if that is less.
+It uses statvfs, and never scans directories. For a directory with a project quota, XFS and ext4 report the quota and
+its remainder. A volume in the storage pool reports the pool's free space, or the remainder of its size limit if that is
+less.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ log = structlog.get_logger()
 
 
 def map_writers(state: State, node_id: str) -> dict[str, list[Task]]:
-    """Return the node's tasks by the volumes that they write to. Ended attempts count: they may have filled one."""
+    """Group the node's tasks by the volumes that they write to. Ended tasks count: they may have filled a volume."""
     writers: dict[str, list[Task]] = {}
     for task in state.list_node_tasks(node_id) if state.volumes else ():
         for name in state.resolve_spec(task).written_volumes:
@@ -38,7 +39,7 @@ def map_writers(state: State, node_id: str) -> dict[str, list[Task]]:
 
 
 class VolumeSpace:
-    """Measures volumes. The engine must be on this machine.
+    """Measures the free space of volumes. The engine must be on this machine.
 
     Attributes:
         disks: the latest measurement by volume; None if this node cannot see the volume's files. A volume is absent
@@ -52,23 +53,23 @@ class VolumeSpace:
         self._node_id = node_id
         self._paths: dict[str, list[Path]] = {}
         self._asked: set[str] = set()
-        # Threads that hang on a dead server must not use up those of the whole daemon.
+        # Use a separate limiter, so that threads hanging on a dead server do not exhaust the daemon's thread pool.
         self._threads = trio.CapacityLimiter(float("inf"))
         self.disks: dict[str, Disk | None] = {}
 
     async def choose(self, state: State, names: Collection[str]) -> None:
-        """Find the directories of the volumes to measure from now on. Raises EngineError."""
+        """Select the volumes to measure from now on, and look up their directories. Raises EngineError."""
         try:
             found = {each.name: each for each in await self._engine.list_volumes({})} if names else {}
         except EngineError:
-            # Otherwise an alert from before a reboot would keep showing its old figures.
+            # Otherwise an alert from before a reboot would keep showing its old values.
             self.disks |= {name: None for name in names if name not in self._paths}
             raise
         self._paths = {name: self._find_paths(state, name, found) for name in names}
         self.disks = {name: disk for name, disk in self.disks.items() if name in names}
 
     def measure(self, state: State, nursery: trio.Nursery) -> None:
-        """Measure local volumes now, and the others in `nursery`, because their servers may never answer."""
+        """Measure local volumes now, and other volumes in `nursery`, because their servers may never respond."""
         for name, paths in self._paths.items():
             volume = state.volumes.get(name)
             if self._pool is not None and paths and paths[0].is_relative_to(self._pool.root):
@@ -94,7 +95,7 @@ class VolumeSpace:
         if volume.type == "hostpath":
             return [Path(volume.path)] if volume.path else []
         if volume.is_remote:
-            # There is one for each address that the server has had.
+            # There is one engine volume for each address that the server has had.
             own = (each for each in found.values() if labels.is_own(each.labels, self._cluster_id, self._node_id))
             return [Path(each.path) for each in own if each.on_demand and each.labels.get(labels.VOLUME) == name]
         copy = find_live_copy(state, name, self._node_id)

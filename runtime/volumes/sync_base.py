@@ -1,7 +1,10 @@
-"""The record of a folder's last sync, which goes with the volume's data. The functions block, and raise OSError.
+"""Stores the record of the last sync of a client's folder to a volume, alongside the volume's data.
 
-Containers must not see it. A subvolume of the pool has it in extended attributes, which only root reads, and which
-snapshots and copies take along. Other file systems limit those to a few KiB, so there it lies beside the directory.
+The record is the base for the next sync's three-way comparison, and containers must not see it. A btrfs subvolume in
+the storage pool keeps it in extended attributes, which only root can read, and which snapshots and copies preserve.
+Other file systems limit attributes to a few KiB, so there the record is a file next to the directory.
+
+The functions block, and raise OSError.
 """
 
 from __future__ import annotations
@@ -17,15 +20,17 @@ from runtime.volumes.attributes import OWN
 from runtime.volumes.pool import btrfs
 
 _HEAD = f"{OWN}base"
-"""Has the name and the number of the parts. It is written last, so that a crash leaves one whole record."""
+"""Attribute that holds the name and count of the record's parts. Written last, so a crash leaves one complete
+record.
+"""
 _PART_BYTES = 3800
-"""An attribute must fit into a node of btrfs, which has 4 KiB at least."""
+"""An attribute must fit into a btrfs node, which is at least 4 KiB."""
 _MOST_PARTS = 900
-"""The names of a file's attributes can be listed up to 64 KiB, and two records exist for a moment."""
+"""A file's attribute names must fit into 64 KiB to be listed, and two records briefly coexist during a write."""
 
 
 def locate_base(directory: Path) -> Path:
-    """Return the file that has the record of a directory outside the pool."""
+    """Return the path of the record file for a directory outside the storage pool."""
     return directory.parent / f".hivemind-base-{directory.name}"
 
 
@@ -46,7 +51,7 @@ def read_base(directory: Path) -> bytes | None:
 
 
 def write_base(directory: Path, base: bytes | None) -> None:
-    """Replace the record durably, or with None remove it."""
+    """Replace the record durably, or remove it if `base` is None."""
     packed = b"" if base is None else zlib.compress(base)
     starts, name = range(0, len(packed), _PART_BYTES), secrets.token_hex(2)
     is_inside = base is not None and len(starts) <= _MOST_PARTS and _has_attributes(directory)
@@ -69,13 +74,13 @@ def write_base(directory: Path, base: bytes | None) -> None:
 
 
 def copy_base(directory: Path, target: Path) -> None:
-    """Give `target`, an exact copy of `directory`, the record of the last sync."""
+    """Copy the sync record of `directory` to `target`, which must be an exact copy of it."""
     if (base := read_base(directory)) is not None:
         write_base(target, base)
 
 
 def migrate_base(directory: Path) -> None:
-    """Move a record that an earlier version has left beside a subvolume into it."""
+    """Move a record that an earlier version stored next to a subvolume into the subvolume's attributes."""
     if _has_attributes(directory) and locate_base(directory).exists():
         copy_base(directory, directory)
 

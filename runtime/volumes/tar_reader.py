@@ -1,6 +1,6 @@
-"""Reads and unpacks an untrusted tar from a stream, with constant memory. It blocks, so call it in a worker thread.
+"""Reads and unpacks an untrusted tar stream in constant memory.
 
-The functions raise the errors of `tarfile` and OSError.
+The functions block, so call them in a worker thread. They raise OSError and the errors of `tarfile`.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ _FOLDER_FIELDS = ("name", "mode", "uid", "gid", "mtime", "pax_headers")
 
 
 class UnsafeMember(Exception):
-    """A member would change something outside the directory."""
+    """A tar member would modify something outside the target directory."""
 
 
 class _ForwardReader:
-    """Lets tarfile read a stream like a file. Its own mode for streams copies its whole buffer at every read."""
+    """Presents a stream to tarfile as a file. tarfile's own stream mode copies its whole buffer on every read."""
 
     def __init__(self, source: IO[bytes]) -> None:
         self._source = source
@@ -67,7 +67,10 @@ class _ForwardReader:
 
 
 class _StrictMember(BoundedMember):
-    """Ends an archive only at its block of zeros. tarfile also takes a missing or damaged header for the end."""
+    """A TarInfo that accepts only a zero block as the end of an archive.
+
+    By default, tarfile also treats a missing or damaged header as the end.
+    """
 
     @classmethod
     def fromtarfile(cls, tar: tarfile.TarFile, /) -> Self:
@@ -89,12 +92,12 @@ class _StrictMember(BoundedMember):
 
 
 class TarReader(tarfile.TarFile):
-    """Writes zeros as holes, so that a sparse file does not grow to its full size."""
+    """A streaming tar reader that extracts runs of zeros as holes, so that sparse files stay sparse."""
 
     def __init__(self, plain: IO[bytes]) -> None:
         self._source = _ForwardReader(plain)
         super().__init__(fileobj=cast(IO[bytes], self._source), tarinfo=_StrictMember)
-        # As the filter "fully_trusted", which Debian 12's Python does not have.
+        # Equivalent to the "fully_trusted" filter, which Debian 12's Python lacks.
         self.extraction_filter = lambda member, _: member
 
     def read_members(self) -> Iterator[tarfile.TarInfo]:
@@ -104,18 +107,24 @@ class TarReader(tarfile.TarFile):
             yield member
 
     def check_end(self) -> None:
-        """tarfile does not read to the very end, where the checksum of a compressed archive is."""
+        """Read to the end of the stream, and raise `tarfile.ReadError` if data follows the tar.
+
+        tarfile stops before the very end, where the checksum of a compressed archive is.
+        """
         while padding := self._source.read(_READ_BYTES):
             if padding.strip(b"\0"):
                 raise tarfile.ReadError("there is data after the end of the tar")
 
     def getmembers(self) -> list[tarfile.TarInfo]:
-        """tarfile calls this to copy the target of a link that it cannot create. That would skip the stream's rest."""
+        """Always raise, because listing all members would consume the rest of the stream.
+
+        tarfile calls this to copy the target of a link that it cannot create.
+        """
         raise sys.exception() or tarfile.ReadError("the target of a hard link is missing")
 
     def makefile(self, tarinfo: tarfile.TarInfo, targetpath: str) -> None:  # type: ignore[override]
         if tarinfo.sparse is not None:
-            # GNU tar's own format of sparse files has holes already.
+            # Members in GNU tar's sparse format already describe their holes.
             super().makefile(tarinfo, targetpath)
         else:
             with open(targetpath, "wb") as target:
@@ -136,7 +145,7 @@ class TarReader(tarfile.TarFile):
 
 
 def extract_all(root: str, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool]) -> None:
-    """Unpack the admitted members into the empty directory `root`. Also raises UnsafeMember."""
+    """Unpack the members that `admit` accepts into the empty directory `root`. May raise UnsafeMember."""
     with TarReader(plain) as tar, tempfile.SpooledTemporaryFile(_SPOOLED_BYTES, dir=root) as postponed:
         extraction = _Extraction(tar, root, postponed)
         for member in filter(admit, tar.read_members()):
@@ -146,16 +155,16 @@ def extract_all(root: str, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], 
 
 
 class _Extraction:
-    """Writes no member outside `root`, directly or through a link.
+    """Extracts members without ever writing outside `root`, either directly or through a link.
 
-    Symbolic links may point anywhere, as in the original directory, because nothing is written through them.
-    Directories get their metadata last, since it would affect the files in them. Until then it is in `postponed`.
+    Symbolic links may point anywhere, as in the original directory, because nothing is written through them. Directory
+    metadata is applied last, since it would affect the files inside. Until then, it is spooled in `postponed`.
     """
 
     def __init__(self, tar: TarReader, root: str, postponed: IO[bytes]) -> None:
         self._tar, self._top, self._postponed = tar, os.path.realpath(root), postponed
         self._folders: dict[str, tarfile.TarInfo] = {}
-        """The last directory and its parents. They are inside `root`, and nothing can replace them by a link."""
+        """The last directory and its parents. They are inside `root`, and cannot be replaced by a link."""
 
     def add(self, member: tarfile.TarInfo) -> None:
         name = member.name = member.name.lstrip("/")
@@ -163,7 +172,7 @@ class _Extraction:
         if member.isreg() and member.sparse is None and self._is_in_folder(name) and self._create_file(path, member):
             return
         first = os.path.join(self._top, member.linkname)
-        # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
+        # For a hard link to a symbolic link, tarfile would follow the symbolic link and set the owner of its target.
         is_second_name = member.islnk() and self._is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
         if not self._is_inside(name) or (member.islnk() and not (is_second_name or self._is_inside(member.linkname))):
             raise UnsafeMember(f"{name!r} points outside the volume")
@@ -192,7 +201,10 @@ class _Extraction:
             self._set_metadata(f"{self._top}/{member.name}", member)
 
     def _leave_folders(self, name: str) -> None:
-        """Postpone the directories that `name` is not in, each before its parent, whose mode may forbid access."""
+        """Queue the metadata of the open directories that do not contain `name`.
+
+        Each directory is queued before its parent, whose mode may forbid access.
+        """
         while self._folders and not name.startswith(f"{next(reversed(self._folders))}/"):
             _, member = self._folders.popitem()
             self._postponed.write(json.dumps([getattr(member, field) for field in _FOLDER_FIELDS]).encode() + b"\n")
@@ -203,13 +215,16 @@ class _Extraction:
 
     def _is_inside(self, name: str) -> bool:
         place = os.path.join(self._top, name)
-        # `realpath` looks at each folder on the way, which takes minutes for a thousand levels.
+        # Fast path: `realpath` checks every directory on the way, which takes minutes at a thousand levels.
         if not name.startswith("/") and self._is_in_folder(name) and not os.path.islink(place):
             return True
         return os.path.commonpath([os.path.realpath(place), self._top]) == self._top
 
     def _create_file(self, path: str, member: tarfile.TarInfo) -> bool:
-        """Return False if the name is taken. O_EXCL follows no link, so a new file needs no further checks."""
+        """Create and fill a regular file, or return False if the name already exists.
+
+        O_EXCL follows no link, so a new file needs no further checks.
+        """
         try:
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, member.mode & 0o777)
         except FileExistsError:

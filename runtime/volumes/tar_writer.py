@@ -1,7 +1,7 @@
-"""Writes the files of a directory as a tar, while programs change them. It blocks, so call it in a worker thread.
+"""Writes a directory as a tar stream, tolerating concurrent changes to its files.
 
-The tar is in POSIX.1-2001 (pax) format, with names relative to the directory and numeric owners. Extended attributes
-and holes are in the forms of GNU tar, which libarchive, Python and Docker read, too.
+The tar uses POSIX.1-2001 (pax) format, with relative names and numeric owners. Extended attributes and sparse files use
+GNU tar's encodings, which libarchive, Python and Docker also read. Writing blocks, so call it in a worker thread.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from runtime.volumes.attributes import attributes
 from runtime.volumes.file_headers import encode_file_headers
 
 ATTRIBUTE = "SCHILY.xattr."
-"""Begins the keywords of extended attributes in pax headers."""
+"""The prefix of extended attribute keywords in pax headers."""
 WARNING = "hivemind-warning: "
-"""Begins the pax comment of a tar's last member if something was amiss."""
+"""The prefix of the pax comment, on a tar's last member, that carries a warning about the archive."""
 LEAST_HOLES_BYTES = 64 * 1024
 _PIECE_BYTES = 256 * 1024
 _NAMED_FILES = 5
 _PATH_MAX = 4096
 _ESCAPED = re.compile("[%=\udc80-\udcff]")
-"""The characters of an attribute's name that a pax keyword cannot have, including bytes that are not UTF-8."""
+"""Characters of an attribute name that must be escaped in a pax keyword, including bytes that are not UTF-8."""
 _CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ENXIO)
-"""The errors of a file that was deleted, or replaced by one of another kind, since its directory was listed."""
+"""Errors that mean a file was deleted, or replaced by one of another type, since its directory was listed."""
 _TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -40,22 +40,22 @@ _TYPES = {
     stat.S_IFCHR: tarfile.CHRTYPE,
     stat.S_IFBLK: tarfile.BLKTYPE,
 }
-"""Sockets are useless without their process."""
+"""Sockets are omitted, because they are useless without their process."""
 
 
 Parts = list[tuple[int, int]]
-"""The start and the size of each part of a file that is no hole."""
+"""The offset and size of each data region (non-hole) of a file."""
 
 
 class FileReader:
-    """Reads an open file whose size is in a header already."""
+    """Reads an open file whose size has already been written to a tar header."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self.has_shrunk = False
 
     def read(self, at: int, size: int) -> bytes:
-        """Return exactly `size` bytes, with zeros in place of those that the file no longer has. Raises OSError."""
+        """Return exactly `size` bytes from offset `at`, zero-padded if the file has shrunk. Raises OSError."""
         data = b""
         while len(data) < size and not self.has_shrunk:
             more = read_at(self._descriptor, size - len(data), at + len(data))
@@ -64,10 +64,10 @@ class FileReader:
 
 
 class OpenFolder:
-    """Gives paths below `root` that lead through no symbolic link. Each is valid until the next call.
+    """Returns paths below `root` that pass through no symbolic link. Each path is valid until the next call.
 
-    A container could replace a directory that was already listed by a link to the host's files. Systems without
-    `/proc` run no containers, and get plain paths. The methods raise OSError.
+    This is needed because a container could replace an already listed directory with a link to the host's files.
+    Systems without `/proc` run no containers, and get plain paths. The methods raise OSError.
     """
 
     def __init__(self, root: str) -> None:
@@ -77,7 +77,7 @@ class OpenFolder:
         self._descriptor: int | None = None
 
     def enter(self, name: str) -> str:
-        """Return the path of a directory, such as `./a/b`."""
+        """Open the directory `name`, such as `./a/b`, and return a safe path to it."""
         if sys.platform == "win32" or not self._has_proc:
             return self._root + name[1:]
         if name != self._name:
@@ -97,9 +97,9 @@ class OpenFolder:
         return os.lstat(os.path.join(self.enter(folder), os.fsdecode(name)))
 
     def locate(self, name: str) -> str:
-        """Return the path of an entry, which may itself be a link."""
+        """Return a safe path to the entry `name`, which may itself be a link."""
         if len(os.fsencode(self._root + name)) > _PATH_MAX:
-            # It could be read here, but not restored.
+            # A path this long could be read here, but not restored.
             raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
         folder, _, last = name.rpartition("/")
         return f"{self.enter(folder)}/{last}"
@@ -111,13 +111,13 @@ class OpenFolder:
 
 
 class TreeWalker(ABC):
-    """Visits each entry of the directory `root`, before those below it. `files` counts all but directories."""
+    """Walks the directory `root` in pre-order. `files` counts the visited entries that are not directories."""
 
     _order: Callable[[str], str | bytes] = str
     """The key by which the names in a directory are sorted."""
 
     def __init__(self, root: str, is_excluded: Callable[[str], bool] | None = None) -> None:
-        """`is_excluded` gets paths such as `a/b`."""
+        """Prepare to walk `root`, skipping entries for which `is_excluded` is true. It receives paths like `a/b`."""
         self.files = 0
         self._is_excluded = is_excluded
         self._root = root
@@ -131,7 +131,7 @@ class TreeWalker(ABC):
         """Handle an entry such as `./a/b`, with its attributes, a link's target, and a regular file's descriptor."""
 
     def walk(self) -> str:
-        """Return a warning, or "". Files that are deleted meanwhile are left out.
+        """Visit all entries, and return a warning about files that shrank, or "". Deleted files are skipped.
 
         Raises OSError with the name of the file, and the errors of `_visit`.
         """
@@ -155,7 +155,7 @@ class TreeWalker(ABC):
         return (f"{parent}/{each}" for each in self._select(parent, names))
 
     def _select(self, parent: str, names: list[str]) -> Iterator[str]:
-        """Yield the entries of a directory to visit. Each is visited, with all below it, before the next is taken."""
+        """Yield the directory entries to visit. Each entry's subtree is visited before the next entry is requested."""
         return iter(names)
 
     def _describe_shrunk(self) -> str:
@@ -171,7 +171,7 @@ class TreeWalker(ABC):
     def _add(self, name: str) -> list[str]:
         """Add a file or a directory, and return the names in the directory."""
         descriptor: int | None = None
-        # The root may be given as the link of a descriptor.
+        # The root may be given as a descriptor link in /proc.
         path = os.path.join(self._root, ".")
         try:
             try:
@@ -199,7 +199,7 @@ class TreeWalker(ABC):
 
 
 class TarWriter(TreeWalker):
-    """Passes one tar of the directory `root` to `write`."""
+    """Writes a tar of the directory `root` by passing its bytes to `write`."""
 
     def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
         super().__init__(root)
@@ -208,9 +208,9 @@ class TarWriter(TreeWalker):
         self._sparse_files = 0
 
     def write_all(self) -> str:
-        """Write the tar, and return the warning of `walk`. Raises its errors, and those of `write`."""
+        """Write the tar, and return the warning from `walk`. Errors from `walk` and `write` are propagated."""
         if warning := self.walk():
-            # A header needs a member, and every reader takes a directory twice.
+            # A pax header needs a member, and all readers accept a repeated directory.
             top = _describe(".", os.stat(self._root), attributes(self._root))
             top.pax_headers = {**top.pax_headers, "comment": WARNING + warning}
             self._write(encode_member(top))
@@ -252,7 +252,7 @@ class TarWriter(TreeWalker):
 
 
 def _open_unfollowed(path: str) -> int:
-    """Open a file, but follow no symbolic link: a container could have put one there, to a file outside its volume."""
+    """Open a file without following a symbolic link, which a container could point outside its volume."""
     try:
         return os.open(path, READ_UNFOLLOWED)
     except OSError as error:
@@ -272,7 +272,10 @@ def _describe(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> 
 def describe_member(
     name: str, kind: int, numbers: tuple[int, int, int], mtime_ns: int, given: Mapping[str, bytes]
 ) -> tarfile.TarInfo:
-    """Return a header with the mode, uid and gid in `numbers`. The owner's names may mean others on another machine."""
+    """Return a tar header with the mode, uid and gid in `numbers`.
+
+    Owner names are omitted, since they may refer to different users on another machine.
+    """
     member = tarfile.TarInfo(name)
     member.type, member.mtime = _TYPES[kind], mtime_ns // 10**9
     member.mode, member.uid, member.gid = numbers
@@ -304,7 +307,7 @@ def _encode_file(name: str, status: os.stat_result, given: Mapping[str, bytes]) 
 
 
 def find_parts(descriptor: int, status: os.stat_result) -> Parts:
-    """Return the parts of a sparse file; none if it is to be read as a whole."""
+    """Return the data regions of a sparse file, or an empty list if the file should be read whole."""
     return list(_find_data(descriptor, status.st_size)) if is_sparse(status) else []
 
 
@@ -313,7 +316,7 @@ def is_sparse(status: os.stat_result) -> bool:
 
 
 def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
-    """Yield the start and the size of each part of a file that is no hole. The last one is empty, and at its end."""
+    """Yield the offset and size of each data region. The last region is empty, and marks the end of the file."""
     at = 0
     while at < size:
         try:
@@ -323,7 +326,7 @@ def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
             if error.errno != errno.ENXIO:
                 raise
             break
-        # GNU tar expects whole blocks, which a file that grows need not have.
+        # GNU tar expects whole blocks, which a growing file may not have.
         start -= start % tarfile.BLOCKSIZE
         at = min(size, max(end, start + 1) + -max(end, start + 1) % tarfile.BLOCKSIZE)
         if start < at:
@@ -339,7 +342,7 @@ def encode_sparse(member: tarfile.TarInfo, parts: Parts, size: int, number: int)
     member.pax_headers = {**member.pax_headers, **{f"GNU.sparse.{key}": text for key, text in marks.items()}}
     member.name = f"./GNUSparseFile.0/{number}"
     headers = bytearray(encode_member(member))
-    # The size goes into the last block, also from 8 GiB on: tarfile misreads a pax size beside the map.
+    # Put the size in the last header block even from 8 GiB up: tarfile misreads a pax size combined with a sparse map.
     block, stored = len(headers) - tarfile.BLOCKSIZE, len(layout) + sum(length for _, length in parts)
     headers[block + 124 : block + 136] = b"%011o\0" % stored if stored < 8**11 else b"\x80" + stored.to_bytes(11, "big")
     headers[block + 148 : block + 156] = b" " * 8

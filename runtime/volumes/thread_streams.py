@@ -1,4 +1,4 @@
-"""Streams of bytes between the event loop and worker threads."""
+"""Adapters that pass byte streams between the event loop and worker threads."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ _GATHERED_BYTES = 1 << 20
 
 
 class ThreadReader:
-    """A blocking reader for a worker thread, whose data comes from an async iterator in the event loop.
+    """A blocking reader for a worker thread, fed by an async iterator in the event loop.
 
-    Each call into the event loop costs two switches of threads. So with `gathers`, it waits for as much as it has read
-    so far, up to a mebibyte: a short read stays quick, and a long one is not limited by those switches.
+    Each call into the event loop costs two thread switches. If `gathers` is true, each call therefore waits for as many
+    bytes as have been read so far, up to 1 MiB. Short streams stay responsive, and long streams are not limited by the
+    switches.
     """
 
     def __init__(self, pieces: AsyncIterator[bytes], *, gathers: bool = False) -> None:
@@ -50,20 +51,20 @@ class ThreadReader:
         except StopAsyncIteration:
             self._ended = True
         except Exception as error:
-            # `read` raises it after the data before it.
+            # `read` raises the error after returning the data that preceded it.
             self._ended, self._failure = True, error
         return b"".join(gathered)
 
 
 async def in_turn(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Reads `pieces` in a thread. Empty ones are left out."""
+    """Iterate over a blocking iterator in a worker thread, skipping empty chunks."""
     filled = filter(None, pieces)
     while piece := await trio.to_thread.run_sync(next, filled, b""):
         yield piece
 
 
 def join_pieces(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
-    """Return the same bytes in pieces of `size`. A piece costs each hop about the same, whatever its size."""
+    """Re-split a stream into chunks of `size` bytes. Each hop costs about the same per chunk, whatever its size."""
     return iter(partial(open_pieces(pieces).read, size), b"")
 
 
@@ -71,9 +72,10 @@ def join_pieces(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
 async def produce_in_thread(
     produce: Callable[[Callable[[bytes], None]], object],
 ) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Yield the pieces that `produce` writes in a thread, a few ahead of the reader.
+    """Run `produce` in a thread, and yield an iterator over the chunks that it writes.
 
-    They end only if it succeeds. Its error cancels the block, and is then raised.
+    The producer runs at most a few chunks ahead of the reader. The iterator ends only if `produce` succeeds. An error
+    in `produce` cancels the block, and is then raised.
     """
     send, receive = trio.open_memory_channel[bytes](_QUEUED_PIECES)
 
@@ -89,7 +91,10 @@ async def produce_in_thread(
 
 @asynccontextmanager
 async def read_ahead(pieces: Iterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
-    """Yield the same pieces for a worker thread, while another thread computes the next. Errors keep their place."""
+    """Yield a blocking iterator over `pieces` that prefetches chunks in another thread.
+
+    An error is raised at the same position in the stream as without prefetching.
+    """
     failures: list[Exception] = []
 
     def produce(write: Callable[[bytes], None]) -> None:
@@ -109,7 +114,7 @@ async def read_ahead(pieces: Iterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
 
 
 def open_pieces(pieces: Iterable[bytes]) -> IO[bytes]:
-    """Return a file with the bytes of `pieces`. Small reads are cheap, and only the last one is short."""
+    """Wrap an iterable of chunks in a buffered file. Small reads are cheap, and only the last read is short."""
     return io.BufferedReader(_RawPieces(pieces), _BUFFER_BYTES)
 
 

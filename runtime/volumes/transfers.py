@@ -1,4 +1,7 @@
-"""Copies a stopped container's own files into the new volumes of its successor (consensus/model/data_transfer.py)."""
+"""Copies files from a stopped container's writable layer into the new volumes of its successor.
+
+See consensus/model/data_transfer.py.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +27,13 @@ from runtime.volumes.results import VolumeBusy, VolumeError
 log = structlog.get_logger()
 
 _COMPLETE_CHANGES = 1000
-"""A shorter list of changes was not cut off, even if its paths are as long as Linux allows."""
+"""A list with fewer changes than this cannot have been truncated, even if its paths have the maximum length."""
 
 
 class DataTransfers:
-    """The transfers on this node. Methods raise VolumeBusy if the caller must try again later.
+    """Runs the container-to-volume data transfers on this node.
 
-    `own` are the labels of this node's containers.
+    Methods raise VolumeBusy if the caller must retry later. `own` holds the labels of this node's containers.
     """
 
     def __init__(
@@ -45,7 +48,10 @@ class DataTransfers:
     async def wait_for_data(
         self, task_id: str, volumes: Collection[str], waiting: Callable[[str, AwaitsWriter], None]
     ) -> None:
-        """Wait until `volumes` have their files. `waiting` gets the reason, whose report stops the old replica."""
+        """Wait until any pending transfers into `volumes` have finished.
+
+        `waiting` is called with the reason for the wait. Reporting that reason makes the leader stop the old replica.
+        """
         has_waited = False
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
@@ -56,7 +62,7 @@ class DataTransfers:
             if row is None or row.node_id != self._volumes.node_id:
                 return
             if row.task_id not in state.tasks and not await self._engine.list({**self._own, labels.TASK: row.task_id}):
-                # The node was lost, and has returned without the container.
+                # The node was lost, and has rejoined without the container.
                 await self._record(row)
                 continue
             paths = ", ".join(each.path for each in row.paths)
@@ -65,9 +71,10 @@ class DataTransfers:
             has_waited = True
 
     async def before_removal(self, container_id: str, engine_id: str) -> None:
-        """Return when a stopped container of an unwanted replica may be removed, after copying its files if needed.
+        """Copy a stopped container's files if a transfer needs them, before the container is removed.
 
-        The replica's other containers stay as long as the main one, which can restart only in the same network.
+        Raises VolumeBusy while the container must be kept. The replica's other containers are kept as long as its main
+        container, which can restart only in the same network.
         """
         task_id = labels.replica_of(container_id)
         row = self._fsm.state.data_transfers.get(task_id)
@@ -89,7 +96,7 @@ class DataTransfers:
                 problem = f"{each.path} cannot be copied into volume {name}: {error}"
                 log.warning("data_transfer_failed", task=row.task_id, reason=problem)
                 await self._record(row, problem)
-                # Only a volume that was to be filled has no other data.
+                # Suggest deleting the volume only if this transfer was to fill it, since it then holds no other data.
                 is_empty = row.fills(each.volume)
                 discard = f"hivemind volume rm --force {each.volume}" if is_empty else f"docker rm {engine_id[:12]}"
                 raise VolumeBusy(f"{problem}; the container is kept, unless you give up with `{discard}`") from error
@@ -106,7 +113,7 @@ class DataTransfers:
             return
         if item.line is None and await self._is_unchanged(engine_id, item.path):
             return
-        # The volume has other data. The cleaner reports a copy without a record as a kept one.
+        # The volume already has other data, so fill a spare copy. The cleaner reports an unrecorded copy as retained.
         spare = self._volumes.new_name(name)
         self._cleaner.filling(spare)
         try:
@@ -127,13 +134,13 @@ class DataTransfers:
         from runtime.volumes.container_copy import fill_volume
 
         try:
-            # The slash makes the engine follow a symbolic link, and refuse a file.
+            # The trailing slash makes the engine follow a symbolic link, and reject a file.
             async with self._engine.read_files(engine_id, f"{path}/") as pieces:
                 await fill_volume(
                     self._engine, target, _WhilePending(pieces, self._fsm, row), path, row.skipped, self._own
                 )
         except NoSuchFile:
-            # The engine's status is the same for a missing container, for which this raises.
+            # The engine returns the same status for a missing container, in which case this call raises.
             await self._engine.inspect(engine_id)
         else:
             log.info("data_transferred", task=row.task_id, path=path, volume=target.name)
@@ -144,7 +151,10 @@ class DataTransfers:
 
 
 class _WhilePending(AsyncIterator[bytes]):
-    """The chunks of an archive. Raises VolumeBusy after a rollback, so that the old container starts again at once."""
+    """Iterates over an archive's chunks while the transfer is pending.
+
+    Raises VolumeBusy after a rollback, so that the old container can restart immediately.
+    """
 
     def __init__(self, chunks: AsyncIterator[bytes], fsm: StateMachine, row: DataTransfer) -> None:
         self._chunks = chunks

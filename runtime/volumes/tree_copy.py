@@ -1,7 +1,10 @@
-"""Copies a directory, and brings the copy up to date later. The functions block, so call them in a worker thread.
+"""Copies a directory tree, and updates the copy incrementally in later passes, like rsync.
 
-A copy has all that archives keep: contents, holes, owners, modes, times, links and extended attributes, but no sockets.
-Containers may change the source meanwhile, so each of its paths is opened step by step, and no link is followed.
+A copy preserves everything that archives do: contents, holes, owners, modes, times, links and extended attributes, but
+not sockets. Containers may change the source during a pass, so each source path is opened one component at a time, and
+no link is followed.
+
+The functions block, so call them in a worker thread.
 """
 
 from __future__ import annotations
@@ -22,10 +25,11 @@ from runtime.trees import remove_tree
 from runtime.volumes.attributes import attributes, set_attributes
 
 QUIET_S = 30.0
-"""A file that had changed more recently when it was read is compared again in the next pass. The kernel sets the ctime
-when a write begins, so the data may arrive later; after 30 s it gives up on a disk."""
+"""A file that changed less than this long before it was read is compared again in the next pass. The kernel sets the
+ctime when a write begins, so the data may arrive later; after 30 s the kernel gives up on a disk.
+"""
 _STAMPING = frozenset({0xEF53, 0x58465342, 0x9123683E})
-"""The magic numbers of ext4, XFS and btrfs, which set the ctime at the first write to a clean page of a mapped file."""
+"""Magic numbers of ext4, XFS and btrfs, which update the ctime on the first write to a clean page of a mapped file."""
 _WRITE_AND_WAIT = 1 | 2 | 4
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _REPLACED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
@@ -36,7 +40,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _File(Struct, frozen=True):
-    """A file of the source. `path` is "" for the top, and otherwise begins with a slash."""
+    """A file in the source tree. `path` is "" for the root, and otherwise begins with a slash."""
 
     path: str
     status: os.stat_result
@@ -44,15 +48,15 @@ class _File(Struct, frozen=True):
 
 
 class TreeCopy:
-    """Makes `target`, to which nothing else writes, equal to `source`. `target` may have any contents at first.
+    """Makes `target` equal to `source`. `target` may start with any contents, but nothing else may write to it.
 
-    A pass skips a file only if the kernel proves that it is unchanged: by its inode and its ctime, which no program can
-    set. All other files are compared byte by byte, and only the differing blocks are written.
+    A pass skips a file only if its inode and ctime, which no program can set, prove that it is unchanged. All other
+    files are compared byte by byte, and only differing blocks are written.
 
     Args:
-        checkpoint: is called often, and may raise to end a pass. The next pass repairs what that leaves.
-        quiet_s: see QUIET_S; None if there is only one pass, so that nothing needs to be remembered.
-        parts: the relative paths to copy, with all below them; by default everything.
+        checkpoint: called frequently, and may raise to abort a pass. The next pass repairs any partial state.
+        quiet_s: see QUIET_S. Pass None for a single pass, so that nothing is remembered.
+        parts: the relative paths of the subtrees to copy; by default everything.
 
     Attributes:
         copied_bytes: how much data was added to the target's files.
@@ -73,18 +77,18 @@ class TreeCopy:
         self._target = str(target)
         self._checkpoint = checkpoint
         self._quiet_s = quiet_s
-        # By inode of the target, the stamp of the source's file that it equals.
+        # Maps each target inode to the stamp of the source file that it matches.
         self._stamps: dict[int, bytes] = {}
-        # Of one pass, for files with several names: the target's path by the source's inode, and the target's inodes.
+        # Hard link state for one pass: the target path for each source inode, and the target inodes already in use.
         self._linked: dict[tuple[int, int], str] = {}
         self._taken: set[int] = set()
         self._trusts_stamps = False
         self._is_exact = True
 
     def update(self) -> bool:
-        """Make one pass. If nothing changes the source meanwhile, the target is equal to it afterwards.
+        """Run one copy pass. If the source does not change during the pass, the target equals it afterwards.
 
-        Returns False if the pass has noticed a change of the source. Raises OSError.
+        Returns False if the pass detected a concurrent change to the source. Raises OSError.
         """
         self._linked, self._taken, self._is_exact = {}, set(), True
         with _closing(os.open(self._source, os.O_RDONLY | os.O_DIRECTORY)) as root:
@@ -97,7 +101,8 @@ class TreeCopy:
                     inner = self._update_folder(folder, path)
                     folders += inner
                     waiting += (each.path for each in inner)
-        # Last, because files change the times of their directory, and inherit its default access control list.
+        # Set directory metadata last, because creating files changes a directory's times, and they inherit its default
+        # ACL.
         for each in reversed(folders):
             self._checkpoint()
             describe(self._target + each.path, each.status, each.attributes)
@@ -105,7 +110,7 @@ class TreeCopy:
 
     @contextmanager
     def _unless_replaced(self) -> Iterator[None]:
-        """Skip a file of the source that is deleted or replaced meanwhile."""
+        """Skip a source file that is deleted or replaced during the block, and mark the pass as inexact."""
         try:
             yield
         except OSError as error:
@@ -114,7 +119,7 @@ class TreeCopy:
             self._is_exact = False
 
     def _update_folder(self, folder: int, path: str) -> list[_File]:
-        """Update the entries of a directory, and return the directories among them."""
+        """Update the entries of a directory, and return its subdirectories."""
         names, place, inner = os.listdir(folder), self._target + path, []
         if self._parts and not f"{path}/".startswith(tuple(self._parts)):
             names = [name for name in names if any(part.startswith(f"{path}/{name}/") for part in self._parts)]
@@ -123,7 +128,7 @@ class TreeCopy:
             _remove(f"{place}/{name}")
         for name in names:
             self._checkpoint()
-            # O_PATH opens nothing, such as a device that has just taken a file's place, and pins the inode.
+            # O_PATH pins the inode without opening it, which is safe even if a device has just replaced the file.
             with self._unless_replaced(), _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)) as handle:
                 file = _File(f"{path}/{name}", os.fstat(handle), attributes(f"{_locate(folder)}/{name}"))
                 self._update_entry(handle, file)
@@ -167,7 +172,7 @@ class TreeCopy:
             _closing(os.open(place, os.O_RDWR | os.O_NOFOLLOW)) as target,
         ):
             if is_quiet:
-                # A write to a mapped page that is dirty already changes no time. After this, no page is dirty.
+                # Writing to an already dirty mapped page updates no timestamp, so flush all dirty pages first.
                 _write_back(source)
             if old.st_size != status.st_size:
                 os.ftruncate(target, status.st_size)
@@ -194,7 +199,7 @@ class TreeCopy:
             at += size
 
     def _append(self, source: int, target: int, at: int, end: int) -> None:
-        """Copy the data from `at` to `end`, where the target has a hole."""
+        """Copy the data from offset `at` to `end`, a range in which the target has a hole."""
         while at < end and (at := _find_data(source, at, end)) < end:
             self._checkpoint()
             size = min(_COPIED_BYTES, _seek(source, at, os.SEEK_HOLE, end) - at)
@@ -208,7 +213,10 @@ class TreeCopy:
 
 
 def describe(place: str, status: os.stat_result, given: dict[str, bytes]) -> None:
-    """Give a file the owner, mode and times of `status`, and exactly the attributes `given`. Raises OSError."""
+    """Apply the owner, mode and times of `status` to a file, and set its extended attributes to `given`.
+
+    Raises OSError.
+    """
     old, present = os.lstat(place), attributes(place)
     if present == given and _list_properties(old) == _list_properties(status):
         return
@@ -227,12 +235,12 @@ def _list_properties(status: os.stat_result) -> tuple[int, ...]:
 
 
 def _stamp(status: os.stat_result) -> bytes:
-    """What changes with each change of a file. It is packed, because a volume may have millions of files."""
+    """Return a fingerprint that changes whenever the file does. It is packed, since there may be millions."""
     return _STAMP.pack(status.st_dev, status.st_ino, status.st_ctime_ns, int(status.st_mtime), status.st_size)
 
 
 def _can_become(place: str, old: os.stat_result, handle: int, status: os.stat_result) -> bool:
-    """Whether the file at `place` can be made equal to the source's without being replaced."""
+    """Return whether the file at `place` can be updated in place to match the source file."""
     if (stat.S_IFMT(old.st_mode), old.st_rdev) != (stat.S_IFMT(status.st_mode), status.st_rdev):
         return False
     return not stat.S_ISLNK(status.st_mode) or os.readlink(place) == os.readlink("", dir_fd=handle)
@@ -262,7 +270,7 @@ def _remove(place: str) -> None:
 
 
 def _open_beneath(root: int, path: str) -> int:
-    """Open the directory with a `_File`'s path. For a link on the way, the error is among _REPLACED."""
+    """Open the directory at a `_File` path. If a component is a link, the error is one of _REPLACED."""
     folder = os.open(".", _FOLDER, dir_fd=root)
     for part in path.split("/")[1:]:
         with _closing(folder) as outer:
@@ -271,7 +279,7 @@ def _open_beneath(root: int, path: str) -> int:
 
 
 def _locate(descriptor: int) -> str:
-    """A path that leads to an open file, wherever that is now."""
+    """Return a path that refers to an open file, even if the file has been moved."""
     return f"/proc/self/fd/{descriptor}"
 
 
@@ -284,7 +292,7 @@ def _closing(descriptor: int) -> Iterator[int]:
 
 
 def _read(descriptor: int, at: int, size: int) -> bytes:
-    """Fewer than `size` bytes only at the end of the file."""
+    """Read `size` bytes at offset `at`, or fewer at the end of the file."""
     data = b""
     while len(data) < size and (more := os.pread(descriptor, size - len(data), at + len(data))):
         data += more
@@ -296,7 +304,7 @@ def _find_data(descriptor: int, at: int, end: int) -> int:
 
 
 def _seek(descriptor: int, at: int, whence: int, end: int) -> int:
-    """The offset of the next data or hole; `end` if there is none before it."""
+    """Return the offset of the next data region or hole, or `end` if there is none before it."""
     try:
         return min(end, os.lseek(descriptor, at, whence))
     except OSError as error:
@@ -306,7 +314,7 @@ def _seek(descriptor: int, at: int, whence: int, end: int) -> int:
 
 
 def _write_back(descriptor: int) -> None:
-    """Write a file's dirty pages. Unlike fsync, this costs nothing for a file without any."""
+    """Flush a file's dirty pages. Unlike fsync, this is free for a file that has none."""
     if _libc.sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), _WRITE_AND_WAIT):
         raise _last_error()
 

@@ -1,8 +1,9 @@
-"""Makes a container wait for others that still write to the same volume.
+"""Makes a container wait to start while another container still writes to the same volume.
 
-The leader avoids such conflicts among the tasks that it knows. This module checks the containers that exist on the
-node, because the cluster may have forgotten some: their node counted as lost, or their app was deleted while the daemon
-was down. In an update, the waiting task also reports which task it waits for, and only then the leader stops that one.
+The leader avoids such conflicts among the tasks that it knows. This module checks the containers that actually exist on
+the node, because the cluster may have forgotten some: their node was considered lost, or their app was deleted while
+the daemon was down. During an update, the waiting task also reports which task it is waiting for, and only then does
+the leader stop that task.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from runtime.volumes.uses import ALIVE
 
 
 class Writer(Protocol):
-    """A task on this node. `idle` is true while no operation on its container is running."""
+    """A task on this node that may write to a volume. `idle` is true while no container operation is running."""
 
     @property
     def task_id(self) -> str: ...
@@ -31,20 +32,22 @@ class Writer(Protocol):
 
 
 class VolumeTurns:
-    """`is_contested(task_id, other_id)`: whether the task must not start to write while the other may still write; None
-    if the cluster does not know both.
+    """Decides which volume writer must end before another may start.
 
-    Known tasks take turns even if the volume has got other data between their starts, as by an undo: clients would
-    otherwise reach two databases with different contents.
+    `is_contested(task_id, other_id)` returns whether the task must not start writing while the other may still write,
+    or None if the cluster does not know both tasks.
+
+    Known tasks exclude each other even if the volume's data was replaced between their starts, for example by an undo.
+    Otherwise clients would reach two databases with different contents.
     """
 
     def __init__(self, is_contested: Callable[[str, str], bool | None]) -> None:
         self._is_contested = is_contested
 
     def before(self, task: Writer, others: Iterable[Writer]) -> Writer | None:
-        """One of `others` that must end before the container of `task` may start; None if there is none.
+        """Return a task among `others` that must end before the container of `task` may start, or None.
 
-        Unwanted tasks come first, because those end without an action of the leader.
+        Tasks that are already meant to stop are returned first, because they end without any action by the leader.
         """
         if task.container is None or not task.container.writes:
             return None
@@ -53,7 +56,7 @@ class VolumeTurns:
                 continue
             if other.container is None or not other.container.writes:
                 continue
-            # The outstanding operation on a container that does not run may be its start.
+            # If a stopped container has an operation in progress, that operation may be its start.
             if other.container.status not in ALIVE and other.idle:
                 continue
             is_contested = self._is_contested(task.task_id, other.task_id)

@@ -1,7 +1,8 @@
-"""Copies a volume that containers use, before a dump or a client's folder changes it, for `volume undo`.
+"""Makes the copies for `volume undo`, before a dump restore or a folder sync changes a volume in use.
 
-A volume in the storage pool gets a snapshot. Another one is copied file by file, the last time with its containers
-frozen, so that a database recovers from the copy as from a power cut. A sync keeps less there: see `folder_undo`.
+A volume in the storage pool gets a snapshot. Other volumes are copied file by file, with their containers frozen during
+the final pass, so that the copy is crash-consistent. For those volumes, a folder sync saves only the changed files; see
+`folder_undo`.
 """
 
 from __future__ import annotations
@@ -29,22 +30,24 @@ log = structlog.get_logger()
 
 LONGEST_FREEZE_S = 10.0
 MOST_SYNCED_BYTES = 256 << 20
-"""A larger volume outside the pool is not copied for one uploaded file, or below feature level 7 for a routine sync."""
+"""A larger volume outside the pool is not copied for a single file upload or, below feature level 7, for a routine
+sync.
+"""
 
 
 class UndoCopies:
-    """Methods raise OSError and EngineError."""
+    """Creates and records undo copies of volumes. Methods raise OSError and EngineError."""
 
     def __init__(self, engine: Engine, provider: VolumeProvider) -> None:
         self._engine = engine
         self._provider = provider
 
     async def explain_lack(self, found: VolumeState, *, is_load: bool, is_routine: bool = False) -> str:
-        """Return why the live copy `found` cannot be kept; "" if it can.
+        """Return why no undo copy of the live copy `found` can be made, or "" if one can.
 
         Args:
-            is_load: a database is about to load a dump, for which it may need its size once more.
-            is_routine: only files of earlier deploys, or one that a person has chosen, are about to be replaced.
+            is_load: a database is about to load a dump, which may need as much space again as its current size.
+            is_routine: only files from earlier deploys, or a single file that a user chose, are about to be replaced.
         """
         state, pool = self._provider.state(), self._provider.pool
         if not can_undo(state):
@@ -64,10 +67,12 @@ class UndoCopies:
         return ""
 
     async def fill(self, name: str, found: VolumeState, engine_name: str) -> bool:
-        """Create `engine_name` as a copy of `found`. Returns whether its files are certainly of one instant."""
+        """Create `engine_name` as a copy of `found`. Return whether the copy is known to be point-in-time
+        consistent.
+        """
         source = Path(found.path)
         if await is_instant(found):
-            # Pages that a program has only mapped are not in a snapshot otherwise.
+            # Without a sync, the snapshot would miss changes to memory-mapped pages.
             await trio.to_thread.run_sync(btrfs.sync, source)
             target = Path((await self._provider.create_from(name, engine_name, source, like=name)).path)
             is_exact = True
@@ -91,7 +96,7 @@ class UndoCopies:
     async def record(
         self, name: str, found: VolumeState, engine_name: str, cause: str, *, is_sync: bool, is_partial: bool
     ) -> None:
-        """Have the cluster record the filled copy. Raises VolumeBusy."""
+        """Record the completed undo copy in the cluster. Raises VolumeBusy."""
         node_id = self._provider.node_id
         await self._provider.record(
             name,
@@ -109,5 +114,5 @@ class UndoCopies:
 
 
 async def is_instant(found: VolumeState) -> bool:
-    """Return whether a snapshot of the copy can be taken, and would have all its files."""
+    """Return whether a snapshot of the copy can be taken and would include all of its files."""
     return is_pooled(found.name) and not await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))

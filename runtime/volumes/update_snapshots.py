@@ -1,4 +1,4 @@
-"""Takes the snapshots that are due before a container of an updated app or stack starts, or its `pre` hook."""
+"""Takes the required volume snapshots before an updated app or stack starts a container or its `pre` hook."""
 
 from __future__ import annotations
 
@@ -38,14 +38,17 @@ from runtime.volumes.results import VolumeBusy, VolumeError
 log = structlog.get_logger()
 
 _HOOK_WAIT_S = 5.0
-"""How long a hook waits for its snapshots before its status says so."""
+"""How long a hook waits for its snapshots before its status reports the wait."""
 _RETRY_S = 2.0
 POINT_WAIT_S = 15.0
-"""How long a deploy waits for the snapshots of a node that hangs, or is not yet known to be down."""
+"""How long a deploy waits for snapshots from a node that hangs or is not yet known to be down."""
 
 
 class SnapshotTaker:
-    """See `consensus.model.update_snapshot`. `list_containers` returns those of this node."""
+    """Takes this node's pre-update snapshots; see `consensus.model.update_snapshot`.
+
+    `list_containers` returns this node's containers.
+    """
 
     def __init__(
         self, provider: VolumeProvider, cleaner: VolumeCleaner, list_containers: Callable[[], Iterable[ContainerState]]
@@ -59,7 +62,7 @@ class SnapshotTaker:
         self._seen: tuple[object, ...] = ()
 
     def note_state(self) -> None:
-        """Wake those who wait for snapshots. Call it after each change of the cluster's state."""
+        """Wake the tasks that are waiting for snapshots. Call this after each change to the cluster state."""
         state = self._provider.state()
         tables = state.update_snapshots, state.volumes
         if (state.update_snapshots or self._seen) and not (self._seen and all(map(operator.is_, tables, self._seen))):
@@ -68,7 +71,7 @@ class SnapshotTaker:
             self._changed = trio.Event()
 
     async def run(self) -> None:
-        """Take the snapshots for which hooks and deploys wait, on whatever node these run. Run until cancelled."""
+        """Take this node's snapshots for waiting hooks and deploys, wherever those run, until cancelled."""
         while True:
             changed = self._changed
             are_done = await self.take_for_hooks(), await self.take_for_deploys()
@@ -77,7 +80,7 @@ class SnapshotTaker:
                 await changed.wait()
 
     async def take_for_hooks(self) -> bool:
-        """Take this node's snapshots before hooks, or record why they fail. Returns False if one is still due."""
+        """Take this node's snapshots for waiting hooks, or record why they fail. Return False if any is still due."""
         provider, is_done = self._provider, True
         async with self._lock:
             state = provider.state()
@@ -100,7 +103,7 @@ class SnapshotTaker:
             await self._provider.record(name, failure)
 
     async def take_for_deploys(self) -> bool:
-        """Take this node's part of the recovery points of deploys. Returns False if it must be tried again."""
+        """Take this node's snapshots for the recovery points of deploys. Return False if a retry is needed."""
         is_done = True
         async with self._lock:
             rows = list_pending_deploys(self._provider.state())
@@ -113,7 +116,11 @@ class SnapshotTaker:
         return is_done
 
     async def _take_point(self, row: StackDeploy) -> None:
-        """Writers stay frozen until all nodes have their snapshots, so that none has a write that follows another."""
+        """Take this node's snapshots for one deploy's recovery point.
+
+        Writers stay frozen until all nodes have taken their snapshots, so that the snapshots are consistent with each
+        other.
+        """
         provider, state = self._provider, self._provider.state()
         pending = {name: due for name, due in list_due(state, row).items() if not due.problem}
         own = {name: due for name, due in pending.items() if state.volumes[name].node_id == provider.node_id}
@@ -138,7 +145,7 @@ class SnapshotTaker:
         return record
 
     async def _remove_late(self) -> None:
-        """Remove the snapshots that a deploy did not wait for. They would be reported as lost data otherwise."""
+        """Remove snapshots that finished after the deploy stopped waiting, or they would be reported as lost data."""
         for name, record in list(self._unrecorded.items()):
             state = self._provider.state()
             if name not in state.volumes:
@@ -148,11 +155,13 @@ class SnapshotTaker:
             del self._unrecorded[name]
 
     async def take_due(self, task_id: str, mounts: Iterable[VolumeMount]) -> None:
-        """Return when a container of the task may write to `mounts`. Call it after its predecessor has ended.
+        """Take or wait for the snapshots that are required before the task may write to `mounts`.
+
+        Call this after the task's predecessor has ended.
 
         Raises:
-            VolumeBusy: the cluster cannot record a snapshot now, or a hook still waits for one.
-            EngineError: a snapshot has failed. The update then fails, and the data stays as it was.
+            VolumeBusy: the cluster cannot record a snapshot now, or a hook is still waiting for one.
+            EngineError: a snapshot failed. The update then fails, and the data is unchanged.
         """
         await self._wait_for_point(task_id)
         await self._wait_as_hook(task_id)
@@ -205,7 +214,7 @@ class SnapshotTaker:
         task, due = state.tasks.get(task_id), None
         if task is not None:
             due = find_due_snapshot(state, name, task)
-        # The replicas of a global app have other data under this name on their nodes.
+        # Each replica of a global app has its own data under this name on its node.
         return due if due is not None and state.volumes[name].node_id == self._provider.node_id else None
 
     async def _take(self, name: str, due: UpdateSnapshot) -> None:
@@ -217,7 +226,7 @@ class SnapshotTaker:
         try:
             await provider.record(name, await self._create(name, due, found))
         except (EngineError, OSError) as error:
-            # Waiting for a full pool would keep the app down; a failure brings its old version back.
+            # Waiting for space in a full pool would keep the app down, whereas a failure rolls back to its old version.
             if isinstance(error, EngineError) and error.temporary and not isinstance(error, PoolFailed):
                 raise
             raise EngineError(
@@ -228,7 +237,7 @@ class SnapshotTaker:
 
     async def _create(self, name: str, due: UpdateSnapshot, found: VolumeState) -> RecordUpdateSnapshot:
         provider, subvolume = self._provider, Path(found.path)
-        # The next attempt gets the same name, and so finds the snapshot, also after a crash of the daemon.
+        # The name is deterministic, so a retry finds the snapshot, even after a daemon crash.
         engine_name = unique_name(provider.cluster_id, provider.node_id, due.name, found.name, pooled=True)
         self._cleaner.filling(engine_name)
         try:

@@ -1,7 +1,7 @@
-"""Keeps a volume's data from being replaced while a container uses it.
+"""Prevents a volume's data from being replaced while a container uses it.
 
-A running container keeps the directory that the volume had at its start, so it would not see the new data. Therefore
-starting a container and replacing a volume's data exclude each other: whichever comes second is refused.
+A running container keeps the directory that the volume had when it started, so it would not see the new data. Starting
+a container and replacing a volume's data are therefore mutually exclusive: whichever comes second is refused.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ ALIVE = ("running", "paused", "restarting")
 
 
 class VolumeUses:
-    """The uses of volumes by the containers with the labels `own`.
+    """Tracks and coordinates the use of volumes by the containers that have the labels `own`.
 
     Args:
         mounts: returns the names of the volumes that a task mounts.
-        find_copy: returns the engine's name of a volume's data on this node; "" if it has none.
+        find_copy: returns the engine name of a volume's data on this node; "" if it has none.
     """
 
     def __init__(
@@ -45,7 +45,10 @@ class VolumeUses:
 
     @contextmanager
     def starting(self, names: Collection[str]) -> Iterator[None]:
-        """Enter this context to create or start a container that mounts these volumes. Raises VolumeBusy."""
+        """Guard the creation or start of a container that mounts these volumes.
+
+        Raises VolumeBusy if the data of any of them is being replaced.
+        """
         for name in names:
             if name in self._replaced:
                 raise VolumeBusy(f"waits for volume {name!r}, which is being restored")
@@ -59,9 +62,9 @@ class VolumeUses:
 
     @contextmanager
     def replacing(self, name: str) -> Iterator[None]:
-        """Enter this context to replace a volume's data. No container that mounts the volume starts meanwhile.
+        """Guard the replacement of a volume's data. No container that mounts the volume can start in the block.
 
-        Inside, call `refuse_users` before the data is replaced.
+        Inside the block, call `refuse_users` before replacing the data.
         """
         self._replaced.add(name)
         try:
@@ -70,22 +73,22 @@ class VolumeUses:
             self._replaced.discard(name)
 
     def is_starting(self, name: str) -> bool:
-        """Whether something is within `starting` for the volume."""
+        """Return whether a container that mounts the volume is being created or started."""
         return bool(self._starting[name])
 
     def is_mounted(self, name: str, container: ContainerState) -> bool:
-        """Whether one of this node's containers mounts the volume."""
-        # The cluster forgets the tasks of a node that counts as lost, while their containers still run.
+        """Return whether `container`, which runs on this node, mounts the volume."""
+        # Check the container too: the cluster forgets the tasks of a lost node while their containers still run.
         task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
         return name in self._mounts(task_id) or self._find_copy(name) in container.writes | container.reads
 
     def is_replacing(self, name: str) -> bool:
-        """Whether something is within `replacing` for the volume."""
+        """Return whether the volume's data is being replaced."""
         return name in self._replaced
 
     @contextmanager
     def syncing(self, name: str) -> Iterator[None]:
-        """Enter this context to copy the edits of a client's folder to a volume. Raises VolumeBusy."""
+        """Guard the sync of a client's folder to a volume. Raises VolumeBusy if another sync is in progress."""
         if name in self._syncing:
             raise VolumeBusy(f"another deploy is copying files to volume {name!r}")
         self._syncing.add(name)
@@ -95,24 +98,24 @@ class VolumeUses:
             self._syncing.discard(name)
 
     def is_changing(self, name: str) -> bool:
-        """Whether something is within `replacing` or `syncing` for the volume, so that a move must wait."""
+        """Return whether the volume's data is being replaced or synced, in which case a move must wait."""
         return name in self._replaced or name in self._syncing
 
     def note_sent(self, name: str, engine_name: str) -> None:
-        """Note that a move has read the whole copy `engine_name` of a volume. Must be called within `replacing`."""
+        """Record that a move has read the whole copy `engine_name` of a volume. Call this within `replacing`."""
         self._sent[name] = engine_name
 
     def note_superseded(self, name: str) -> None:
-        """Note that this node's containers now get another copy than the sent one. Call it within `replacing`."""
+        """Record that containers now mount a different copy from the one that was sent. Call within `replacing`."""
         if name in self._sent:
             self._superseded[name] = self._sent.pop(name)
 
     def note_write(self, name: str) -> None:
-        """Note that the volume's data on this node may change from now on."""
+        """Record that the volume's data on this node may change from now on."""
         self._sent.pop(name, None)
 
     def is_unchanged_since_sent(self, name: str, engine_name: str) -> bool:
-        """Whether the copy is still what a move has read. After a restart of the daemon, that is not known."""
+        """Return whether the copy is known to be unchanged since a move read it. False after a daemon restart."""
         return engine_name in (self._sent.get(name), self._superseded.get(name))
 
     async def refuse_users(self, name: str) -> None:
@@ -120,7 +123,7 @@ class VolumeUses:
 
         Raises:
             VolumeBusy: a container uses the volume, or is being started with it.
-            VolumeUnreachable: the engine does not answer.
+            VolumeUnreachable: the engine does not respond.
         """
         try:
             containers = await self._engine.list(self._own)

@@ -1,8 +1,8 @@
-"""Captures this node's volumes for a recovery point, in steps that the leader directs (`hivemind.backups`).
+"""Captures this node's volumes for a stack backup, in steps that the leader directs (`hivemind.backups`).
 
-services.py  the steps, as calls between nodes
-node.py      runs the steps of each backup in one task, until the cluster ends the backup
-session.py   what each step does to the volumes
-scan.py      what a directory holds, and whether it has changed
+services.py  the steps, as RPCs between nodes
+node.py      runs the steps of each backup in one trio task, until the cluster ends the backup
+session.py   implements each step on the volumes
+scan.py      scans a directory for its size, database files and changes
 writers.py   freezes the containers that write to volumes
 """

@@ -1,4 +1,7 @@
-"""Serves the steps of captures. Each backup has one task, which holds its snapshots until the cluster ends it."""
+"""Serves the leader's RPCs that capture this node's volumes for a stack backup.
+
+Each backup runs in one trio task, which holds its snapshots until the cluster ends the backup.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +27,11 @@ from runtime.volumes.results import BackupStoreFailed, VolumeBusy, VolumeError
 S = TypeVar("S", bound=Step)
 R = TypeVar("R")
 _STALLED_S = 3600.0
-"""A backup may take any time, but not this long without reading anything."""
+"""A backup may take any amount of time, but is aborted after this long without reading anything."""
 
 
 class _Worker:
-    """The task of one session. The calls of the leader arrive in other tasks."""
+    """Runs all steps of one capture session in a single trio task. The leader's calls arrive in other tasks."""
 
     def __init__(self, deps: CaptureDeps, number: int) -> None:
         self._stack = AsyncExitStack()
@@ -87,7 +90,7 @@ class _Worker:
 
 
 class NodeCaptures:
-    """Serves the calls from its creation on, and accepts backups while `run` runs."""
+    """Handles the capture RPCs. They are registered on creation, but backups are accepted only while `run` runs."""
 
     def __init__(self, fsm: StateMachine, nodes: Nodes, deps: CaptureDeps) -> None:
         self._fsm = fsm

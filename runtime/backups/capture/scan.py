@@ -1,4 +1,7 @@
-"""Finds out what a directory holds, and whether it has changed. It blocks, so call it in a worker thread."""
+"""Scans a directory for a backup: its size, whether it holds a database, and a fingerprint to detect changes.
+
+The scan blocks, so call it in a worker thread.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,9 @@ _DATABASE_NAMES = re.compile(
     r"pg_control|ibdata1|aria_log_control|WiredTiger\.wt|data\.mdb|MANIFEST-[0-9]{6}|appendonly\.aof.*|master\.mdf"
     r"|segments_[0-9a-z]{1,4}|format_version\.txt|.*\.(mv\.db|duckdb|sqlite3?)"
 )
-"""PostgreSQL, MySQL, MariaDB, MongoDB, LMDB, LevelDB and RocksDB, Redis, SQL Server, Lucene, ClickHouse, H2, DuckDB."""
+"""File names that indicate PostgreSQL, MySQL, MariaDB, MongoDB, LMDB, LevelDB, RocksDB, Redis, SQL Server, Lucene,
+ClickHouse, H2 or DuckDB.
+"""
 _SQLITE_MAGIC = b"SQLite format 3\0"
 _BOLT_MAGIC = b"\xed\xda\x0c\xed"
 _SMALLEST_PAGE_BYTES = 512
@@ -31,13 +36,13 @@ _UNREADABLE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 
 class Scan(Struct):
-    """The files of a directory.
+    """The result of scanning a directory.
 
     Attributes:
-        fingerprint: differs after any change of a file; None if not all files could be seen.
+        fingerprint: changes whenever any file changes; None if some files could not be read.
         changed_at_s: the newest ctime.
         database: the path of a file that belongs to a database, or "".
-        ordinary: sorted digests of the files without a database header. The next scan need not open them.
+        ordinary: the sorted hashes of the files that have no database header, so that the next scan need not open them.
     """
 
     fingerprint: int | None
@@ -53,8 +58,8 @@ def scan_directory(
     """Scan all files below `root`. Raises OSError.
 
     Args:
-        checkpoint: is called often, and may raise to end the scan.
-        ordinary: the same attribute of an earlier scan in this process.
+        checkpoint: called frequently, and may raise to abort the scan.
+        ordinary: `Scan.ordinary` from an earlier scan in this process.
     """
     top, detector = root.stat(), _DatabaseDetector(root, ordinary)
     scan, waiting = Scan(top.st_ctime_ns, top.st_ctime), [str(root)]
@@ -85,7 +90,7 @@ def scan_directory(
 
 
 def _add_entry(scan: Scan, detector: _DatabaseDetector, entry: os.DirEntry[str]) -> bool:
-    """Return whether the entry is a directory."""
+    """Add a directory entry to the scan, and return whether it is a directory."""
     status = entry.stat(follow_symlinks=False)
     scan.changed_at_s = max(scan.changed_at_s, status.st_ctime)
     if scan.fingerprint is not None:
@@ -98,7 +103,7 @@ def _add_entry(scan: Scan, detector: _DatabaseDetector, entry: os.DirEntry[str])
 
 
 class _DatabaseDetector:
-    """Recognises the files of databases by their names or headers."""
+    """Recognises database files by their names or headers."""
 
     def __init__(self, root: Path, known: Sequence[int]) -> None:
         self.root, self.ordinary, self._known = root, array("q"), known

@@ -1,7 +1,9 @@
-"""The steps of a capture. All raise VolumeError, and name volumes by their keys, and host paths by their paths.
+"""The RPCs with which the leader directs a node to capture its volumes for a stack backup.
 
-OPEN comes first and FINISH last. In between, each volume is read by PREPARE, FREEZE and CAPTURE, by DUMP, or by
-READ_LIVE. A later step replaces the result of an earlier one.
+OPEN comes first and FINISH last. In between, each volume is read in one of three ways: by PREPARE, FREEZE and CAPTURE;
+by DUMP; or by READ_LIVE. A later step replaces the result of an earlier one.
+
+All steps can raise VolumeError. Volumes are identified by their keys, and host paths by their paths.
 """
 
 from __future__ import annotations
@@ -14,9 +16,9 @@ from runtime.peers.nodes import NOTHING, Service
 from runtime.volumes.gateway import VOLUME_ERRORS
 
 NO_FREEZER = "the containers cannot be frozen on their node"
-"""A result of CAPTURE that another attempt would not change."""
+"""A CAPTURE result for which a retry would not help."""
 _LONG_S = 30 * 86400.0
-"""A node ends a step that makes no progress, and the peer channel notices a failed node."""
+"""Effectively no timeout: a node aborts a step that makes no progress, and the peer channel detects a failed node."""
 
 
 class Step(Struct, frozen=True, kw_only=True):
@@ -26,9 +28,10 @@ class Step(Struct, frozen=True, kw_only=True):
 
 
 class Opening(Step, frozen=True, kw_only=True):
-    """Plain volumes are uploaded while their containers run, except for those that will be `dumped`.
+    """The first step. Volumes outside the storage pool are uploaded while their containers run, unless `dumped`.
 
-    With `is_full`, no data of earlier recovery points is reused without reading it. `excludes` has patterns.
+    With `is_full`, no data from earlier recovery points is reused without reading it. `excludes` holds the exclude
+    patterns by volume.
     """
 
     dumped: tuple[str, ...] = ()
@@ -37,7 +40,10 @@ class Opening(Step, frozen=True, kw_only=True):
 
 
 class Freezing(Step, frozen=True, kw_only=True):
-    """With a limit of 0, which is only for pooled volumes, the containers keep running."""
+    """The step that freezes the volumes' writers for at most `limit_s`.
+
+    With a limit of 0, which is only for pooled volumes, the containers keep running.
+    """
 
     limit_s: float
 
@@ -53,7 +59,7 @@ class Finishing(Step, frozen=True, kw_only=True):
 
 
 class VolumeFacts(Struct, frozen=True):
-    """`database` is the path of a database's file in the volume, or ""."""
+    """Describes a volume to the leader. `database` is the path of a database file in the volume, or ""."""
 
     is_pooled: bool
     database: str
@@ -66,15 +72,17 @@ class Progress(Struct, frozen=True):
 
 OPEN = Service("capture.open", Opening, dict[str, VolumeFacts], _LONG_S, VOLUME_ERRORS)
 PREPARE = Service("capture.prepare", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
-"""Does the slow work before any node freezes."""
+"""Does the slow preparation before any node freezes its containers."""
 FREEZE = Service("capture.freeze", Freezing, NOTHING, _LONG_S, VOLUME_ERRORS)
 CAPTURE = Service("capture.capture", Step, str, _LONG_S, VOLUME_ERRORS)
-"""Also thaws the containers. Returns why the volumes were not captured at one instant; "" if they were."""
+"""Captures the volumes and thaws the containers. Returns why they were not captured at one instant, or "" if they
+were.
+"""
 DUMP = Service("capture.dump", Dumping, NOTHING, _LONG_S, VOLUME_ERRORS)
 READ_LIVE = Service("capture.read_live", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
 FINISH = Service("capture.finish", Finishing, list[VolumeEntry], _LONG_S, VOLUME_ERRORS)
 PROGRESS = Service("capture.progress", Step, Progress, 2.0, VOLUME_ERRORS)
 CHECK_PATH = Service("capture.check_path", str, NOTHING, 60.0, VOLUME_ERRORS)
-"""Tests whether the node can back up a host path."""
+"""Checks whether the node can back up a host path."""
 PROBE = Service("capture.probe", RepositoryAccess, NOTHING, 60.0, VOLUME_ERRORS)
-"""Tests whether the node can use a repository."""
+"""Checks whether the node can use a backup repository."""

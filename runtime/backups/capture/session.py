@@ -1,7 +1,8 @@
-"""Captures the volumes that one stack has on this node. `services` describes the steps.
+"""Captures one stack's volumes on this node for a backup. `services` describes the steps.
 
-A pooled volume is read from a snapshot. A plain one is uploaded while its containers run, and what they have changed
-is read again while they are frozen. A plain volume that does not change at all needs no freeze, however large it is.
+A volume in the btrfs storage pool is read from a snapshot. Any other volume is uploaded while its containers run, and
+their changes are then read again while they are frozen. A volume that does not change at all needs no freeze, however
+large it is.
 """
 
 from __future__ import annotations
@@ -48,16 +49,16 @@ log = structlog.get_logger()
 _SNAPSHOT_ATTEMPTS = 3
 _MAX_REMEMBERED_VOLUMES = 1000
 _TICK_S = 1.0
-"""Two changes within the resolution of a file system's times may leave the same ctime."""
+"""Two changes within the resolution of a file system's timestamps may leave the same ctime."""
 
 
 class CaptureDeps(Struct, frozen=True, kw_only=True):
-    """What captures need of their node.
+    """The node's dependencies for capture sessions.
 
     Attributes:
         scratch: a directory on disk for the changes that are read during a freeze.
-        find_witness: for the volume of a database that sends its WAL to the repository.
-        ordinary_files: `Scan.ordinary` of the volumes that were scanned last.
+        find_witness: returns the snapshot observer for a volume whose database archives its WAL to the repository.
+        ordinary_files: `Scan.ordinary` of the most recently scanned volumes.
     """
 
     node_id: str
@@ -74,12 +75,12 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
 
 @dataclass
 class _Volume:
-    """A volume or a host path.
+    """The capture state of one volume or host path.
 
     Attributes:
-        sources: the engine's names of the mounts through which containers can change it.
-        snapshots: the directory for those of a pooled volume.
-        is_quiet: whether it still equals its upload.
+        sources: the engine's names for the mounts through which containers can change it.
+        snapshots: for a pooled volume, the directory for its snapshots.
+        is_quiet: whether it is unchanged since it was uploaded.
     """
 
     name: str
@@ -115,7 +116,10 @@ class _Volume:
 
 
 class Session:
-    """One task must run all steps, and close `stack` afterwards. The steps raise VolumeError and StoreError."""
+    """Implements the steps of one backup on this node.
+
+    A single trio task must run all steps, and close `stack` afterwards. The steps raise VolumeError and StoreError.
+    """
 
     def __init__(self, deps: CaptureDeps, stack: AsyncExitStack, number: int) -> None:
         self._deps = deps
@@ -127,7 +131,7 @@ class Session:
 
     @property
     def read_bytes(self) -> int:
-        """The bytes of all passes so far."""
+        """The total number of bytes read so far, over all passes."""
         return sum(each.done_bytes for each in self._volumes.values())
 
     @property
@@ -144,7 +148,8 @@ class Session:
                 self._volumes[name] = await self._open_host_path(name, step.excludes.get(name, ()))
                 continue
             self._volumes[name] = await self._open_volume(name, step.excludes.get(name, ()))
-            # Before the files: a record that is newer than they are would hide edits from the next deploy.
+            # Read the sync baseline before the files: a baseline newer than the files would hide edits from the next
+            # deploy.
             if (base := await self._deps.data.read_sync_base(name)) is not None and len(base) <= MOST_BYTES:
                 stored = await self._deps.repositories.open().write_record(step.stack, step.point, "sync", base)
                 self._volumes[name].sync_base = stored
@@ -224,7 +229,7 @@ class Session:
             await (await self._open_files(step, volume)).upload(directory, began_s=began_s)
 
     async def _check_quiet(self, volumes: Sequence[_Volume]) -> bool:
-        """Return whether all volumes that were quiet still are."""
+        """Rescan the volumes that were unchanged, and return whether they all still are."""
         quiet = [each for each in volumes if each.is_quiet]
         for volume in quiet:
             scan = await self._scan(volume.name, volume.directory, volume.is_excluded)
@@ -236,7 +241,7 @@ class Session:
         for volume in pooled:
             volume.witness = await self._deps.find_witness(volume.name)
         if pooled:
-            # A snapshot first writes all dirty pages.
+            # A snapshot must first flush all dirty pages, so flush them before the freeze.
             with disk_errors(pooled[0].name):
                 await trio.to_thread.run_sync(btrfs.sync, pooled[0].directory)
 
@@ -268,7 +273,7 @@ class Session:
         return ""
 
     async def _take_snapshots(self, volumes: Sequence[_Volume]) -> bool:
-        """Return whether the pooled ones among `volumes` now have snapshots of one instant."""
+        """Snapshot the pooled volumes among `volumes`, and return whether the snapshots are from one instant."""
         sources = {each.name: Source(each.directory, each.snapshots) for each in volumes if each.snapshots is not None}
         for _ in range(_SNAPSHOT_ATTEMPTS if sources else 0):
             began_s, names = time.time(), dict.fromkeys(sources, secrets.token_hex(8))
@@ -316,7 +321,7 @@ class Session:
                 if isinstance(files, SnapshotBackup):
                     files.is_incomplete = step.is_incomplete
                 dump, data = Dump(), await files.finish()
-        # Files that vanish are left out, so the archive of a deleted volume would look complete.
+        # Files that vanish are skipped, so the archive of a deleted volume would look complete.
         if not volume.host_path and (await self._deps.data.locate(volume.name)).name not in volume.sources:
             raise VolumeBusy(f"the data of volume {short(volume.name)} was replaced meanwhile")
         return VolumeEntry(
@@ -335,7 +340,7 @@ class Session:
         )
 
     def note_stored(self) -> None:
-        """Make the snapshots of databases base backups, once the recovery point exists."""
+        """Register the databases' snapshots as base backups, now that the recovery point has been stored."""
         for volume in self._volumes.values():
             if volume.witness is not None:
                 volume.witness.note_stored(self._number)

@@ -1,4 +1,4 @@
-"""Freezes the containers that write to some volumes, and tells whether they have stayed frozen."""
+"""Freezes the containers that write to some volumes during a backup, and verifies that they stayed frozen."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _POLL_S = 0.005
 
 
 async def list_writers(engine: Engine, engine_names: Collection[str]) -> list[ContainerState]:
-    """Return the containers that mount any of the volumes for writing, also stopped ones. Raises VolumeError."""
+    """Return the containers, including stopped ones, that mount any of the volumes writable. Raises VolumeError."""
     try:
         return [each for each in await engine.list({}) if not each.writes.isdisjoint(engine_names)]
     except EngineError as error:
@@ -27,11 +27,11 @@ async def list_writers(engine: Engine, engine_names: Collection[str]) -> list[Co
 
 
 class Freeze:
-    """One freeze of the writers of some volumes.
+    """One freeze, through the cgroup freezer, of the containers that write to some volumes.
 
     Attributes:
-        deadline_s: by trio's clock, when the containers thaw automatically; infinite if none is frozen.
-        problem: why the volumes may have changed during the freeze; "" so far as they cannot have.
+        deadline_s: the trio time at which the containers thaw automatically; infinity if none is frozen.
+        problem: why the volumes may have changed during the freeze; "" if there is no such reason so far.
     """
 
     def __init__(self, engine: Engine, engine_names: Collection[str], limit_s: float) -> None:
@@ -45,7 +45,7 @@ class Freeze:
         self._starts: set[object] = set()
 
     async def begin(self) -> None:
-        """Return when the kernel has stopped all processes, or with a `problem`."""
+        """Freeze the containers, and wait until the kernel has stopped all their processes. May set `problem`."""
         if not self._engine_names:
             return
         writers = await list_writers(self._engine, self._engine_names)
@@ -61,7 +61,7 @@ class Freeze:
                     await trio.sleep(_POLL_S)
 
     async def end(self) -> None:
-        """Thaw the containers, and set `problem`."""
+        """Thaw the containers, and set `problem` if the freeze did not hold."""
         if trio.current_time() >= self.deadline_s:
             self.problem = f"reading the changes took longer than the freeze limit of {self._limit_s:g} s"
         elif not all(map(_is_frozen, self._switches)):

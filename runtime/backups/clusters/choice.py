@@ -1,7 +1,8 @@
-"""Decides which cluster's recovery points a command means when it selects a point by time.
+"""Decides which cluster's backups a command refers to when it selects a recovery point by time.
 
-In its own repository, a cluster means its own history. Everywhere else, a command means the histories of the current
-clusters (`incarnations.list_current`). If another cluster could have been meant, the command names it.
+A repository can hold the backups of several clusters, because each disaster recovery creates a new one. In its own
+repository, a cluster uses its own history. Anywhere else, a command uses the histories of the current clusters
+(`incarnations.list_current`). If the user could have meant another cluster, the command says so.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from runtime.backups.repository.repository import Repository
 
 
 class ClusterChoice(Struct, frozen=True):
-    """The known clusters of a repository, and the one that runs the command if this is its repository."""
+    """The clusters found in a repository, and the cluster running the command if the repository is its own."""
 
     found: Sequence[Incarnation] = ()
     own: Incarnation | None = None
 
     def select(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
-        """Return the points of one stack that a time may select; all of them if the rule would leave none."""
+        """Return the recovery points of one stack that a time may select, or all of them if that would leave none."""
         if self.own is not None and (history := self._select_history(self.own, points)):
             return history
         known = {each.lineage.id for each in self.found}
@@ -34,7 +35,10 @@ class ClusterChoice(Struct, frozen=True):
         return [each for each in points if each.id in current or each.incarnation not in known] or list(points)
 
     def describe_alternatives(self, chosen: RecoveryPoint, points: Sequence[RecoveryPoint]) -> str:
-        """Name the chosen cluster, and the newest point of each diverging one; "" if there is only one history."""
+        """Return a note that names the chosen cluster and the newest point of each diverging cluster.
+
+        Returns "" if there is only one history.
+        """
         alternatives: dict[str, RecoveryPoint] = {}
         for point in points:
             if point.complete and not self._share_history(chosen, point):
@@ -65,7 +69,7 @@ class ClusterChoice(Struct, frozen=True):
 async def read_choice(
     repository: Repository, points: Sequence[RecoveryPoint], own: Cluster | None = None
 ) -> ClusterChoice:
-    """Read the repository's clusters, if more than one has written `points`. Raises StoreError."""
+    """Build a `ClusterChoice`, reading the clusters only if more than one has written `points`. Raises StoreError."""
     if len({each.incarnation for each in points}) <= 1:
         return ClusterChoice()
     # A damaged cluster state must not prevent the restore of a stack. Its cluster is named as an alternative.

@@ -1,4 +1,7 @@
-"""Decides which clusters of a repository are current, and whether two copies of a cluster are running. Pure."""
+"""Decides which clusters in a backup repository are current, and detects two running copies of a cluster.
+
+Each disaster recovery creates a new cluster, called an incarnation, in the same repository.
+"""
 
 from __future__ import annotations
 
@@ -20,16 +23,16 @@ def format_time(at_s: float) -> str:
 
 
 def drop_empty(found: Sequence[Incarnation], with_points: Container[str]) -> list[Incarnation]:
-    """Leave out clusters that have never backed up a stack, such as a plain install on which `backup init` was run."""
+    """Filter out clusters that have never backed up a stack, such as a fresh install that ran `backup init`."""
     roots = {each.lineage.root_id for each in found if each.lineage.id in with_points}
     return [each for each in found if each.lineage.root_id in roots or not roots]
 
 
 def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnation:
-    """Return the cluster `wanted`, or else the most recent restore of the only cluster.
+    """Return the cluster with the id `wanted`, or by default the only current cluster.
 
     Raises:
-        ValueError: there is none, or only a person can know which one has the right data.
+        ValueError: there is no such cluster, or the user must choose which one has the right data.
     """
     if not found:
         raise ValueError(
@@ -60,7 +63,7 @@ def _sort_by_creation(found: Sequence[Incarnation]) -> list[Incarnation]:
     created_s = {each.lineage.id: each.lineage.created_at_s for each in found}
 
     def rank(cluster: Incarnation) -> tuple[float, int]:
-        """A restore follows its ancestors, whatever its clock said."""
+        """Rank a restored cluster after its ancestors, even if its clock was wrong."""
         ids = (*cluster.lineage.earlier_ids, cluster.lineage.id)
         return max(created_s[each] for each in ids if each in created_s), len(ids)
 
@@ -68,7 +71,10 @@ def _sort_by_creation(found: Sequence[Incarnation]) -> list[Incarnation]:
 
 
 def _has_replaced(newer: Incarnation, older: Incarnation) -> bool:
-    """An old server that returned and was shut down again does not make the choice ambiguous."""
+    """Return whether `newer` is a restore of the same cluster as `older`, and `older` is no longer running.
+
+    An old server that came back and was shut down again does not make the choice ambiguous.
+    """
     has_ended = older.times_s[0] <= max(newer.lineage.created_at_s, newer.times_s[0] - ALIVE_S)
     return has_ended and newer.lineage.root_id == older.lineage.root_id
 
@@ -80,9 +86,9 @@ def _describe(cluster: Incarnation) -> str:
 
 
 def list_history(found: Iterable[Incarnation], chosen: Incarnation) -> list[tuple[Incarnation, float]]:
-    """Return `chosen` and its ancestors, the newest first, each with the time at which it was replaced.
+    """Return `chosen` and its ancestors, newest first, each with the time at which it was replaced.
 
-    What an ancestor wrote after that time belongs to another history.
+    Anything that an ancestor wrote after that time belongs to a different history.
     """
     by_id, history = {each.lineage.id: each for each in found}, [(chosen, math.inf)]
     for earlier in filter(by_id.__contains__, reversed(chosen.lineage.earlier_ids)):
@@ -91,7 +97,7 @@ def list_history(found: Iterable[Incarnation], chosen: Incarnation) -> list[tupl
 
 
 def describe_duplicate(own: Lineage, others: Iterable[Incarnation], now_s: float) -> Problem | None:
-    """Return the alert about another running copy of the cluster `own`; None if there is none."""
+    """Return the alert about another running copy of the cluster `own`, or None if there is none."""
     for other in sorted(others, key=lambda each: each.lineage.id):
         since_s = max(own.created_at_s, now_s - ALIVE_S)
         # A time far in the future is from a wrong clock, and says nothing about when the state was saved.

@@ -1,8 +1,11 @@
-"""The cluster states in a backup repository: their format, their retention, and which cluster wrote them.
+"""Saves and reads snapshots of the cluster's state in a backup repository, for disaster recovery.
 
-A state is named by its time, which may be wrong. The object `order` lists the states in the order of writing. Those
-that it lacks were written later, by an older version or an interrupted upload, and are ordered by their contents.
-A bucket that refuses deletions may refuse overwrites too. There, each list is a new `order-N`, and the highest counts.
+Each cluster, called an incarnation, has its own folder. A state is named after its time, which may be wrong, so the
+object `order` lists the states in the order in which they were written. States missing from that list were written
+later, by an older version or an interrupted upload, and are ordered by their contents.
+
+A bucket that refuses deletions may also refuse overwrites. There, each list is written as a new `order-N`, and the
+highest number is current.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ _KEPT_HOURS = 24
 
 
 class Lineage(Struct, frozen=True):
-    """Which cluster an incarnation is. `earlier_ids` are those that it was restored from, the oldest first."""
+    """A cluster's identity and ancestry. `earlier_ids` are the clusters it was restored from, oldest first."""
 
     id: str
     created_at_s: float
@@ -46,12 +49,12 @@ class Lineage(Struct, frozen=True):
 
     @property
     def root_id(self) -> str:
-        """The id of the originally founded cluster, which all its restores share."""
+        """The id of the original cluster, which all its restores share."""
         return (*self.earlier_ids, self.id)[0]
 
 
 class Incarnation(Struct, frozen=True):
-    """A cluster in a repository. `times_s` has the Unix times of its states, the last one first, and is not empty."""
+    """A cluster in a repository. `times_s` holds the Unix times of its states, last written first, and is not empty."""
 
     lineage: Lineage
     times_s: list[float]
@@ -62,8 +65,8 @@ class SavedState(Struct, frozen=True, kw_only=True):
 
     Attributes:
         compressed: a snapshot of the state machine, as a zstd frame.
-        member_keys: decrypt the secrets in the snapshot.
-        settings: the leader's daemon settings that also apply to another machine, as in a config file.
+        member_keys: the keys that decrypt the secrets in the snapshot.
+        settings: the leader's daemon settings that also apply on another machine, in config file form.
     """
 
     compressed: bytes
@@ -72,11 +75,11 @@ class SavedState(Struct, frozen=True, kw_only=True):
 
 
 class UnknownFormat(StoreError):
-    """A state is authentic, but cannot be decoded."""
+    """A saved state is authentic, but cannot be decoded."""
 
 
 def compress(pieces: Iterable[bytes]) -> bytes:
-    """Blocks."""
+    """Compress the chunks into one zstd frame. Blocks."""
     import zstandard
 
     compressor = zstandard.ZstdCompressor().compressobj()
@@ -102,7 +105,7 @@ def _name_state(at_s: float) -> str:
 
 
 async def write_state(repository: Repository, lineage: Lineage, saved: SavedState, at_s: float) -> None:
-    """Raises StoreError."""
+    """Upload a cluster state, and record its position in the write order. Raises StoreError."""
     folder = repository.open_folder(_FOLDER)
     if _LINEAGE not in (names := await folder.list_sizes()):
         await folder.put(_LINEAGE, msgspec.json.encode(lineage))
@@ -115,12 +118,12 @@ async def write_state(repository: Repository, lineage: Lineage, saved: SavedStat
 
 
 def _list_orders(names: Iterable[str]) -> list[str]:
-    """The last one is the current one."""
+    """Return the names of the `order` objects, with the current one last."""
     return sorted(filter(_ORDER.fullmatch, names))
 
 
 async def read_state(repository: Repository, incarnation: str, at_s: float) -> tuple[SavedState, snapshot.Image]:
-    """Raises StoreError."""
+    """Download and decode the state that a cluster saved at `at_s`. Raises StoreError."""
     name = _name_state(at_s)
     data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(name, most_bytes=_MOST_BYTES)
     try:
@@ -134,14 +137,14 @@ async def read_state(repository: Repository, incarnation: str, at_s: float) -> t
 
 
 async def list_times_s(repository: Repository, incarnation: str, *, exact: bool = True) -> list[float]:
-    """Return the times of an incarnation's states, the last written first. Raises StoreError.
+    """Return the times of a cluster's saved states, last written first. Raises StoreError.
 
-    Unless `exact`, no state is downloaded, and those without a recorded order are sorted by time.
+    Unless `exact` is set, no state is downloaded, and states without a recorded order are sorted by time.
     """
     folder, times_s, order = repository.open_folder(_FOLDER, incarnation=incarnation), dict[str, float](), list[str]()
     names = await folder.list_sizes()
     for name in _list_orders(names)[-1:]:
-        # The order can be derived from the states again.
+        # A damaged order can be reconstructed from the states.
         with suppress(RepositoryDamaged, msgspec.MsgspecError):
             order = msgspec.json.decode(await folder.get(name), type=list[str])
     for name in names:
@@ -163,21 +166,24 @@ async def _read_position(repository: Repository, incarnation: str, at_s: float) 
 
 
 async def read_incarnation(repository: Repository, incarnation: str, *, exact: bool = True) -> Incarnation | None:
-    """Return None if the incarnation has saved no state. `exact` is as in `list_times_s`. Raises StoreError."""
+    """Read a cluster's lineage and state times, or return None if it has saved no state.
+
+    `exact` is as in `list_times_s`. Raises StoreError.
+    """
     if not (times_s := await list_times_s(repository, incarnation, exact=exact)):
         return None
     try:
         data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(_LINEAGE, most_bytes=1 << 20)
         return Incarnation(msgspec.json.decode(data, type=Lineage), times_s)
     except (RepositoryDamaged, msgspec.MsgspecError):
-        # That object only saves this download.
+        # The lineage object is only a shortcut that avoids this download.
         _, image = await read_state(repository, incarnation, times_s[0])
         assert image.state.cluster is not None
         return Incarnation(Lineage.of(image.state.cluster), times_s)
 
 
 async def read_incarnations(repository: Repository, *, exact: bool = True) -> tuple[list[Incarnation], dict[str, str]]:
-    """Return the clusters that have saved a state, and by ID the errors of unreadable ones. Raises StoreError."""
+    """Return the clusters that have saved a state, and the errors of unreadable ones by ID. Raises StoreError."""
     found, errors = [], {}
     for name in await repository.list_incarnations():
         try:
@@ -189,17 +195,20 @@ async def read_incarnations(repository: Repository, *, exact: bool = True) -> tu
 
 
 async def check_newest(repository: Repository) -> None:
-    """Read the state that a disaster recovery would choose. Raises RepositoryDamaged and StoreError."""
+    """Verify that the state that a disaster recovery would use is readable.
+
+    Raises RepositoryDamaged or StoreError.
+    """
     if (found := await read_incarnation(repository, repository.incarnation)) is None:
         raise RepositoryDamaged(f"{repository.location} has no cluster state")
     await read_state(repository, repository.incarnation, found.times_s[0])
 
 
 def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:
-    """Return the states to delete. `times_s` has the last written first. The current time plays no part.
+    """Return the times of the states to delete. `times_s` is ordered last written first.
 
-    The last ones stay, and one for each recent hour. So does the state that was current at each recovery point, which
-    makes the states follow the policy's retention.
+    The latest states are kept, plus one for each recent hour. So is the state that was current at each recovery point,
+    which makes the states follow the backup policy's retention. The current time is not used.
     """
     hourly: dict[float, float] = {}
     for at_s in times_s:
@@ -210,9 +219,9 @@ def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> lis
 
 
 def select_time_s(times_s: Sequence[float], until_s: float) -> float:
-    """Return the state that was current at `until_s`, or for infinity the last written.
+    """Return the time of the state that was current at `until_s`, or of the last written state for infinity.
 
-    Without an earlier one it is the oldest, because the first backup may precede the first state.
+    If no state is that old, return the oldest, because the first backup may precede the first state.
     """
     if until_s == math.inf:
         return times_s[0]
@@ -220,16 +229,16 @@ def select_time_s(times_s: Sequence[float], until_s: float) -> float:
 
 
 def is_later(times_s: Sequence[float], point_s: float, state_s: float) -> bool:
-    """Return whether a recovery point was made after a state, even if a clock was wrong for one of them.
+    """Return whether a recovery point was made after a state, even if the clock was wrong for one of them.
 
-    A daemon saves a state when it starts. So the state just before the point's time had the same clock as the point.
+    A daemon saves a state when it starts, so the state just before the point's time used the same clock as the point.
     """
     current_s = select_time_s(times_s, point_s)
     return current_s < point_s and times_s.index(current_s) <= times_s.index(state_s)
 
 
 async def prune_states(repository: Repository, points_s: Collection[float]) -> None:
-    """Delete this incarnation's expired states. Raises StoreError."""
+    """Delete this cluster's expired states. Raises StoreError."""
     expired = select_expired(await list_times_s(repository, repository.incarnation), points_s)
     folder = repository.open_folder(_FOLDER)
     await folder.remove_many([*map(_name_state, expired), *_list_orders(await folder.list_sizes())[:-1]])

@@ -1,4 +1,4 @@
-"""Derives the order in which cluster states were written from their contents, where it was not recorded. Pure."""
+"""Infers the order in which cluster states were saved to a backup repository, if it was not recorded."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from msgspec import Struct
 
 
 class Position(Struct, frozen=True):
-    """A saved state.
+    """The data by which a saved state is ordered.
 
     Attributes:
-        at_s: the Unix time in its name.
-        index: its log index; None if it cannot be read.
-        sessions: when each recent daemon last proposed an entry, by the name of its session.
+        at_s: the Unix time in the state's name.
+        index: its Raft log index; None if the state cannot be read.
+        sessions: when each recent daemon last proposed an entry, by session name.
     """
 
     at_s: float
@@ -23,9 +23,10 @@ class Position(Struct, frozen=True):
 
 
 def sort_states(states: Sequence[Position]) -> list[float]:
-    """Return the times of the states, the last written first.
+    """Return the times of the states, last written first.
 
-    If indexes and times disagree, either a clock was wrong, or the log was reverted with a disk.
+    If log indexes and times disagree, either a clock was wrong or the log was reverted, for example with a disk
+    snapshot.
     """
     readable = sorted((each for each in states if each.index is not None), key=lambda each: (each.index, each.at_s))
     if any(one.at_s > other.at_s and not _continues(other, one) for one, other in pairwise(readable)):
@@ -38,8 +39,11 @@ def sort_states(states: Sequence[Position]) -> list[float]:
 
 
 def _continues(later: Position, earlier: Position) -> bool:
-    """A log from before a reversion does not know the daemons that have run since."""
+    """Return whether `later` continues the Raft log of `earlier`, rather than a log that was reverted.
+
+    A reverted log has no record of the daemons that ran after the point that it was reverted to.
+    """
     if not earlier.sessions:
         return True
-    # Sessions expire by the time of later entries, so this one outlasts a clock that is set back.
+    # Sessions expire based on the times of later entries, so the latest session survives a clock that is set back.
     return max(earlier.sessions, key=earlier.sessions.__getitem__) in later.sessions

@@ -1,6 +1,6 @@
-"""The host paths that stacks include in their backups.
+"""Backup and restore of the host paths (bind mounts) that stacks include in their backups.
 
-access     opens a host path, through no link that a container or an ordinary user may have made
-exchange   replaces the contents of a host path, and keeps the previous ones
-restores   downloads and applies the host paths that restores have placed on this node
+access     opens a host path without following links that a container or an ordinary user could have made
+exchange   replaces the contents of a host path, and keeps the previous contents
+restores   downloads and applies the host paths that restores have assigned to this node
 """

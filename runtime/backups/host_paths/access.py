@@ -1,4 +1,7 @@
-"""Opens host paths. All further access uses the descriptors, so a link that appears later has no effect."""
+"""Opens host paths for backup and restore, safely against symlink attacks.
+
+All further access goes through file descriptors, so a symlink that appears later has no effect.
+"""
 
 from __future__ import annotations
 
@@ -21,17 +24,17 @@ from runtime.engine.errors import EngineError
 from runtime.volumes.results import VolumeError, VolumeUnreachable
 
 WORK_PREFIX = ".hivemind-restore"
-"""Begins the name of the directory in which restores keep the new and the previous contents."""
+"""The name prefix of the work directory in which restores keep the new and the previous contents."""
 _MAX_LINKS = 40
 
 
 class Place(Struct, frozen=True):
-    """A host path, which need not exist. The methods block, and raise OSError.
+    """A resolved host path, which need not exist. The methods block and raise OSError.
 
     Attributes:
-        parent: leads to the open directory that contains it.
-        real: the path without links.
-        writers: by the source of their mounts as the engine names it, where running containers can write.
+        parent: a path to the open file descriptor of the containing directory.
+        real: the path with symlinks resolved.
+        writers: the real paths to which running containers can write, by the engine's name for the mount source.
     """
 
     parent: Path
@@ -53,10 +56,13 @@ class Place(Struct, frozen=True):
 
 @contextmanager
 def open_directory(path: Path) -> Iterator[Path]:
-    """Yield a path that keeps leading to this directory. Its last part must be no link. Raises OSError."""
+    """Open a directory and yield a /proc path that always refers to it. Raises OSError.
+
+    The last component of `path` must not be a symlink.
+    """
     descriptor = os.open(path, os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
-        # With the process's id, the path also works for `rm`.
+        # With the pid in place of `self`, the path also works in child processes such as `rm`.
         yield Path("/proc/self").resolve() / "fd" / str(descriptor)
     finally:
         os.close(descriptor)
@@ -77,7 +83,7 @@ def path_errors(path: str) -> Iterator[None]:
 
 
 class HostPathAccess:
-    """`is_local`: whether the engine is on this machine."""
+    """Opens host paths on this node. `is_local` is whether the container engine runs on this machine."""
 
     def __init__(self, get_state: Callable[[], State], engine: Engine, data_dir: Path, *, is_local: bool) -> None:
         self._get_state, self._engine, self._data_dir, self._is_local = get_state, engine, data_dir, is_local
@@ -90,7 +96,7 @@ class HostPathAccess:
 
     @asynccontextmanager
     async def open(self, path: str, *, creates_parents: bool = False) -> AsyncIterator[Place]:
-        """Raises VolumeError."""
+        """Resolve and open a host path, refusing unsafe symlinks and system paths. Raises VolumeError."""
         try:
             engine_root, containers = (await self._engine.info()).data_root, await self._engine.list({})
         except EngineError as error:
@@ -131,12 +137,12 @@ def _list_written(state: State) -> Iterator[str]:
 
 
 def _resolve_all(paths: Iterable[str]) -> dict[str, str]:
-    """A container that can write to the root has nothing to gain from a link."""
+    """Map each path to its real path, omitting ``/``: a container that can write there gains nothing from a symlink."""
     return {path: real for path in paths if "\0" not in path and (real := os.path.realpath(path)) != "/"}
 
 
 def _follow(stack: ExitStack, path: str, exposed: Collection[str], *, creates_parents: bool) -> tuple[Path, str]:
-    """Return the open parent of a path, and the path without links."""
+    """Walk a path, following only trusted symlinks, and return its open parent directory and its real path."""
     folders, real, links = [stack.enter_context(open_directory(Path("/")))], "/", 0
     waiting = list(reversed(Path(path).parts[1:]))
     while waiting:

@@ -1,7 +1,8 @@
-"""Replaces the contents of a host path by renaming them. The functions block, and raise OSError and VolumeError.
+"""Replaces the contents of a host path during a restore, using renames.
 
-A directory keeps its inode, because it may be a mount point, or be mounted by other containers. The new and the
-previous contents are folders of a private work directory on the same file system. Each step can be repeated.
+A directory keeps its inode, because it may be a mount point or be mounted by other containers. The new and previous
+contents are folders in a private work directory on the same file system. Each step is idempotent. The functions block,
+and raise OSError and VolumeError.
 """
 
 from __future__ import annotations
@@ -30,14 +31,20 @@ _PARTIAL = ".partial"
 
 
 class WorkDirectory:
-    """`path` leads to the open directory, and `real` is for users."""
+    """The private directory that holds a host path's downloaded and previous contents.
+
+    `path` refers to the open directory, and `real` is its path for messages.
+    """
 
     def __init__(self, place: Place, path: Path, real: str, *, is_file: bool) -> None:
         self.path, self.real = path, real
         self._place, self._is_file = place, is_file
 
     def require_private(self) -> None:
-        """Root in a container could put a link into the download, and so have files written anywhere."""
+        """Raise VolumeError if a running container can write to the work directory.
+
+        Root in that container could put a symlink into the download, and so have files written anywhere.
+        """
         for source, real in sorted(self._place.writers.items()):
             if is_within(self.real, real):
                 raise VolumeError(
@@ -51,7 +58,10 @@ class WorkDirectory:
                 remove_tree(each)
 
     def exchange(self, incoming: str, outgoing: str, is_excluded: FileFilter | None) -> list[str]:
-        """Move the contents to the folder `outgoing`, and those of `incoming` in. Returns that of `keep_excluded`."""
+        """Move the current contents to the folder `outgoing`, and move the contents of `incoming` into place.
+
+        Returns the result of `keep_excluded`: the excluded files that could not be kept.
+        """
         new, old, lost = self.path / incoming, self.path / outgoing, list[str]()
         with self._enter_live() as live:
             if not old.exists() and not new.exists():
@@ -88,7 +98,7 @@ class WorkDirectory:
         try:
             for name in os.listdir(live):
                 if name == self._place.name if self._is_file else not name.startswith(WORK_PREFIX):
-                    # Other stacks and the host's programs keep running, and may have deleted it.
+                    # Other stacks and the host's programs keep running, and may have deleted the entry.
                     with suppress(FileNotFoundError):
                         self._rename(live / name, partial / name)
             describe(str(partial), live.stat() if is_resumed else status, given)
@@ -108,14 +118,17 @@ class WorkDirectory:
 
     def _rename(self, source: Path, target: Path) -> None:
         if os.path.lexists(target):
-            # A container of another stack has created it meanwhile.
+            # A container of another stack has created the target in the meantime.
             target.rename(self.path / f"conflict-{secrets.token_hex(4)}")
         source.rename(target)
 
 
 @contextmanager
 def open_work(place: Place, *, is_file: bool) -> Iterator[WorkDirectory]:
-    """Yield the work directory beside the path, or inside if that is a mount point. It is removed if it stays empty."""
+    """Open the work directory next to the host path, or inside it if the path is a mount point.
+
+    The directory is removed afterwards if it is empty.
+    """
     mounts = [each for each in _list_mount_points() if is_within(each, place.real)]
     if inner := [each for each in mounts if is_file or each != place.real]:
         raise VolumeError(f"{inner[0]} is a mount point: unmount it, or copy the files from `hivemind backup export`")

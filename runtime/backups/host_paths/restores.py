@@ -1,4 +1,4 @@
-"""The steps of restores for the host paths on this node. Each can be repeated after a restart of the daemon."""
+"""Restores the host paths on this node from a backup. Each step can be repeated after a daemon restart."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ from runtime.volumes.results import VolumeError, VolumeStorageFull
 
 
 class PathRestorer:
-    """The steps return warnings, and raise VolumeError, StoreError and NoSuchPoint."""
+    """Fetches, applies and discards host path restores.
+
+    The steps return warnings, and raise VolumeError, StoreError and NoSuchPoint.
+    """
 
     def __init__(self, access: HostPathAccess, repositories: Repositories) -> None:
         self._access, self._repositories = access, repositories
@@ -41,7 +44,7 @@ class PathRestorer:
                 yield await trio.to_thread.run_sync(stack.enter_context, open_work(place, is_file=wanted.is_file))
 
     async def fetch(self, row: Restore, wanted: PathRestore) -> list[str]:
-        """Download the new contents; for an undo, check that the previous ones are still there."""
+        """Download the new contents or, for an undo, check that the previous contents still exist."""
         async with self._open(wanted) as work:
             if wanted.origin:
                 if not await trio.Path(work.path, BEFORE + wanted.origin).exists():

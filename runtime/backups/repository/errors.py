@@ -1,4 +1,4 @@
-"""What can be wrong with a repository. A target that is unreachable or full raises the base class, StoreError."""
+"""Exceptions for the backup repository. A target that is unreachable or full raises the base class, StoreError."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from runtime.volumes.backups.store import StoreError
 
 DUMP_PATH = "."
-"""The path of a damaged dump, which is the root of its snapshot."""
+"""The path that is reported for a damaged dump, which is the root of its snapshot."""
 SALVAGED = "damaged files have zeros in place of the lost data, and damaged directories are empty"
 _MAX_LISTED_CHARACTERS = 800
 
@@ -21,11 +21,11 @@ class RepositoryExists(StoreError):
 
 
 class WrongPassphrase(StoreError):
-    """The key file is intact, and the passphrase does not decrypt it."""
+    """The key file is intact, but the passphrase does not decrypt it."""
 
 
 class PointPinned(StoreError):
-    """A recovery point cannot be deleted."""
+    """A recovery point cannot be deleted because it is pinned."""
 
     def __init__(self, stack: str, point_id: str) -> None:
         super().__init__(f"recovery point {point_id} is pinned: run `hivemind backup unpin {stack} {point_id}` first")
@@ -48,7 +48,10 @@ class ObjectCorrupt(RepositoryDamaged):
 
 
 class FilesDamaged(RepositoryDamaged):
-    """Some files of a volume cannot be read, and the others can. `paths` has all of them; a directory's ends with /."""
+    """Some of a volume's files cannot be read, but the others can.
+
+    `paths` lists all the damaged files. Directories end with a slash.
+    """
 
     def __init__(self, paths: Sequence[str], cause: str) -> None:
         if paths[0] == DUMP_PATH:
@@ -60,7 +63,7 @@ class FilesDamaged(RepositoryDamaged):
 
 
 def describe_paths(paths: Sequence[str]) -> str:
-    """The result fits into the message of a restore."""
+    """Format a list of paths, shortened to fit into a restore's status message."""
     names: list[str] = []
     for path in paths:
         if sum(map(len, names)) + 2 * len(names) > _MAX_LISTED_CHARACTERS:
@@ -73,7 +76,10 @@ def describe_paths(paths: Sequence[str]) -> str:
 
 
 def suggest_removal(stack: str, point_id: str) -> str:
-    """Name the commands that delete a point. For a damaged copy, `backup rm` would delete the intact original."""
+    """Return the commands that delete a recovery point, for use in a message.
+
+    Two are given because, for a damaged copy of a repository, `backup rm` would delete the intact original.
+    """
     return (
         f"`hivemind backup rm {stack} {point_id}` if this is the cluster's current repository, and otherwise"
         f" `backup prune --delete {point_id}`"

@@ -1,4 +1,7 @@
-"""Deletes a stack's expired recovery points, and then the data that tombstones release. See `inventory`."""
+"""Prunes a stack's backups: deletes expired recovery points, and then the data that they no longer need.
+
+Data is deleted only if a tombstone, a marker for an expired or failed backup, releases it. See `inventory`.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ _OLD_FORMAT = (_BLOCKS, ".index", ".dump")
 
 
 class Pruned(Struct, frozen=True):
-    """The result of a prune: the IDs of the deleted `points`, and a `warning` if damage prevents deleting packs."""
+    """The result of a prune: the IDs of the deleted `points`, and a `warning` if damage prevented deleting packs."""
 
     points: list[str]
     freed_bytes: int
@@ -46,7 +49,10 @@ class Pruned(Struct, frozen=True):
 
 
 def require_intact(stack: str, listing: PointListing) -> list[RecoveryPoint]:
-    """Return the points, or raise RepositoryDamaged: a damaged manifest may need any of the stack's data."""
+    """Return the listed points, or raise RepositoryDamaged if any manifest is damaged.
+
+    Nothing may be deleted then, because a damaged manifest could refer to any of the stack's data.
+    """
     for point_id, problem in sorted(listing.damaged.items()):
         raise RepositoryDamaged(
             f"{problem}; no data of {stack} is deleted until that object is restored, or its recovery point, which"
@@ -73,20 +79,20 @@ def _name_tombstones(points: Sequence[RecoveryPoint]) -> set[str]:
 
 
 async def expire_points(folders: StackFolders, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
-    """Delete the manifests and snapshots of the unpinned ones among `points`, and return those. Raises StoreError."""
+    """Delete the manifests and snapshots of the unpinned `points`, and return those points. Raises StoreError."""
     if not points:
         return []
     await folders.write_tombstones(_name_tombstones(points))
     expired = await folders.manifests.remove_unpinned(points)
     await folders.data.remove_many([each.id + EXPIRED for each in points if each not in expired])
-    # Only the manifest says to which point a damaged snapshot belongs.
+    # Only the manifest records which point a damaged snapshot belongs to.
     if not await folders.restic.explain_lock(exclusive_only=False):
         await folders.restic.remove_many(SNAPSHOTS, sorted(name for each in expired for name in each.snapshots))
     return expired
 
 
 async def expire_unlisted(folders: StackFolders, key: str) -> None:
-    """Release an orphan, or a point with a damaged manifest, at a person's request. Raises PointPinned."""
+    """Delete an orphan, or a point with a damaged manifest, at a user's request. Raises PointPinned."""
     found = await folders.take_inventory(reread=True)
     if key in found.listing.pinned:
         raise PointPinned(folders.name, key)
@@ -99,7 +105,7 @@ async def expire_unlisted(folders: StackFolders, key: str) -> None:
 
 
 class StackPrune:
-    """One prune of a stack. Methods raise StoreError. The arguments are those of `Repository.prune`."""
+    """One prune of a stack's backups. The arguments are as for `Repository.prune`. Methods raise StoreError."""
 
     def __init__(self, folders: StackFolders, last: LastCheck, before_s: float, *, resumes: bool) -> None:
         self._folders, self._last, self._before_s, self._resumes = folders, last, before_s, resumes
@@ -115,7 +121,7 @@ class StackPrune:
             needs_repair = await self._last.detect_changes(folders.restic)
             expired = await self._expire(keep, protect)
             found = await folders.take_inventory()
-            # This listing also has any point that a former leader has completed meanwhile.
+            # This listing also includes any point that a former leader has completed in the meantime.
             found.listing = await folders.manifests.read_all(folders.name)
             require_intact(folders.name, found.listing)
             # A full store may have refused the tombstones.
@@ -155,7 +161,7 @@ class StackPrune:
         points = require_intact(folders.name, listing)
         self._newest = next((each for each in points if each.complete), None)
         if due := [each for each in list_expired(points, keep) if each.id not in {*protect, *listing.pinned}]:
-            # Older points may be the only ones that still restore.
+            # Check the newest point first, because the older ones may be the only ones that can still be restored.
             newest = self._newest or points[0]
             check_objects(folders.data, newest.objects, await folders.data.list_sizes())
             if newest.snapshots and (newest.id not in last.whole or is_due(last.collected_s, self._before_s, points)):
@@ -167,7 +173,9 @@ class StackPrune:
     async def _remove_objects(
         self, found: Inventory, released: set[str], orphans: Iterable[Orphan]
     ) -> tuple[int, set[str]]:
-        """Delete from the data folder. Returns the freed bytes, and the tombstones that are still needed."""
+        """Delete unused objects from the data folder. Return the freed bytes, and the tombstones that are still
+        needed.
+        """
         decided = released | found.listing.ids
         unneeded = found.objects.keys() - list_objects([*self._points, *found.listing.points])
         unused = {name for name in unneeded if name in released or parse_run(name) in decided}
@@ -180,7 +188,7 @@ class StackPrune:
         return sum(found.objects[name] for name in unused - held), pending
 
     async def _remove_snapshots(self, found: Inventory, released: set[str]) -> int:
-        """Delete the released snapshots, write lost ones again, and return the freed bytes."""
+        """Delete the released restic snapshots, rewrite missing ones, and return the freed bytes."""
         store, listed = self._folders.restic, found.listing.ids
         if problem := await store.explain_lock(exclusive_only=False):
             raise StoreError(problem)
@@ -191,7 +199,7 @@ class StackPrune:
         return sum(found.snapshots[name] for name in unused)
 
     async def _remove_packs(self, tombstones: set[str], orphans: dict[str, Orphan], *, needs_repair: bool) -> set[str]:
-        """Delete and repair packs if there is a reason to. Returns the tombstones that are still needed."""
+        """Delete and repair restic packs if necessary, and return the tombstones that are still needed."""
         last, now_s = self._last, self._before_s
         failed = {parse_run(each) for each in tombstones if each.endswith(FAILED)}
         expired = {each for each in tombstones if each.endswith(EXPIRED)}
@@ -203,7 +211,7 @@ class StackPrune:
 
         def is_released(run: str) -> bool:
             if run == make_point_id(now_s, ""):
-                # This prune has indexed the pack, whose backup was interrupted.
+                # This prune itself indexed the pack, which an interrupted backup left behind.
                 return bool(tombstones)
             # An expired point may have been the last user of any earlier pack.
             return run in failed or (bool(expired) and (not run or self._has_ended(run)))
@@ -217,7 +225,10 @@ class StackPrune:
 
 
 def _hold_for(orphans: dict[str, Orphan]) -> Callable[[str], bool]:
-    """Return a test of whether orphans may need the packs of a backup, since their snapshots may be absent too."""
+    """Return a predicate for whether a backup's packs must be kept because orphaned data may need them.
+
+    The orphans' snapshots may be missing too, so their needs cannot be determined exactly.
+    """
     runs = {
         key: orphan
         for key, orphan in orphans.items()

@@ -1,7 +1,8 @@
-"""Incremental backups of a directory, in the format of `increment_format`.
+"""Incremental directory backups in the format of `increment_format`, used below feature level 7.
 
-There are no periodic full backups. Instead, a backup stores the blocks of mostly obsolete or small sources again, which
-bounds both the wasted space and the number of objects that a restore reads side by side.
+A backup refers to file blocks in the objects of earlier backups, called sources. There are no periodic full backups.
+Instead, a backup uploads the blocks of mostly obsolete or small sources again, which bounds both the wasted space and
+the number of objects that a restore reads concurrently.
 """
 
 from __future__ import annotations
@@ -28,20 +29,20 @@ from runtime.volumes.backups.increment_format import IncrementWriter, Index, reb
 from runtime.volumes.thread_streams import in_turn, open_pieces, produce_in_thread, read_ahead
 
 Progress = Callable[[int], object]
-"""Is called in a worker thread with the number of bytes of files that were handled since the last call."""
+"""A callback that is called in a worker thread with the number of file bytes processed since the last call."""
 MOST_REUSED = 10
-"""A restore takes about 4 MiB for each source."""
+"""The maximum number of earlier sources that a backup refers to. A restore needs about 4 MiB of memory for each."""
 _SMALL_DISK_BYTES = 64 << 30
 """Less than half of what fits in an S3 object with the smallest parts."""
 
 
 def name_object(point_id: str, kind: str) -> str:
-    """The random part keeps a repeated run from overwriting data that is in use."""
+    """Return a new object name. Its random part prevents a repeated run from overwriting data that is in use."""
     return f"{point_id}.{secrets.token_hex(6)}.{kind}"
 
 
 def check_objects(store: SealedStore, needed: Mapping[str, int], sizes: Mapping[str, int]) -> None:
-    """Raise RepositoryDamaged unless the listing `sizes` has the `needed` objects with their sizes."""
+    """Raise RepositoryDamaged unless the listing `sizes` contains all `needed` objects with the right sizes."""
     for name, size in needed.items():
         if name not in sizes:
             raise ObjectLost(f"{store.describe(name)} is missing")
@@ -60,7 +61,7 @@ def choose_reused(sources: Iterable[BlockSource]) -> list[BlockSource]:
 
 
 class _Pass(Struct, frozen=True):
-    """The result of reading a directory once. `own` has the blocks that are in none of the `reused` sources."""
+    """The result of reading a directory once. `own` holds the blocks that are in none of the `reused` sources."""
 
     index: IO[bytes]
     reused: list[BlockSource]
@@ -70,11 +71,11 @@ class _Pass(Struct, frozen=True):
 
 
 class FilesBackup:
-    """A backup while it is made. Methods raise StoreError, and OSError or ArchiveError for local files.
+    """A directory backup in progress. Methods raise StoreError, and OSError or ArchiveError for local files.
 
     Args:
         open_store: returns the stack's data folder, for objects of about the given size.
-        open_scratch: returns a temporary file, which the caller closes in the end.
+        open_scratch: returns a temporary file, which the caller closes at the end.
     """
 
     def __init__(
@@ -94,7 +95,7 @@ class FilesBackup:
         self._warning = ""
 
     async def build_on(self, previous: StoredData) -> None:
-        """Store only what `previous` lacks, unless that is damaged."""
+        """Use `previous` as the base, so that only new blocks are stored. A damaged base is ignored with a warning."""
         store, index = self._open_store(0), self._open_scratch()
         try:
             check_objects(store, previous.objects, await store.list_sizes())
@@ -106,7 +107,7 @@ class FilesBackup:
             self._index, self._sources = index, choose_reused(previous.sources)
 
     async def upload(self, root: Path, began_s: float | None = None) -> None:
-        """Read `root`, and upload its new blocks meanwhile. For a snapshot, `began_s` is a time before it was taken."""
+        """Read `root` and upload its new blocks. For a snapshot, `began_s` must be a time before it was taken."""
         name, done = name_object(self._point_id, "blocks"), list[_Pass]()
         read = partial(self._read, root, name, time.time() if began_s is None else began_s, self._progress)
         store = self._open_store(await trio.to_thread.run_sync(_estimate_bytes, root))
@@ -115,9 +116,9 @@ class FilesBackup:
         self._adopt(done[0], stored_bytes)
 
     async def stage(self, root: Path) -> None:
-        """Read `root` again without using the network, as while its writers are frozen.
+        """Read `root` again into local files without using the network, for example while its writers are frozen.
 
-        If this is cancelled or fails, the backup remains as it was.
+        If this is cancelled or fails, the backup is unchanged.
         """
         name, blocks = name_object(self._point_id, "blocks"), self._open_scratch()
         try:
@@ -196,13 +197,16 @@ def _estimate_bytes(root: Path) -> int:
 async def read_tar(
     store: SealedStore, data: StoredData, progress: Progress | None = None
 ) -> AsyncIterator[Iterator[bytes]]:
-    """Yield the uncompressed tar of a backup, in pieces for a worker thread. Raises StoreError."""
+    """Yield an iterator over the chunks of a backup's uncompressed tar, for use in a worker thread.
+
+    Raises StoreError.
+    """
     async with AsyncExitStack() as stack:
         packed_index = open_pieces(await stack.enter_async_context(store.read_blocking(data.name)))
         blocks: dict[str, Iterator[bytes]] = {}
         for source in data.sources:
             packed = open_pieces(await stack.enter_async_context(store.read_blocking(source.name)))
-            # This decompressor overlooks truncation, which the encryption and the digests of the blocks detect.
+            # This decompressor does not detect truncation, but the encryption and the block digests do.
             plain = zstandard.ZstdDecompressor().stream_reader(packed)
             if 3 * source.used_bytes > sum(each.used_bytes for each in data.sources):
                 ahead = read_ahead(iter(partial(plain.read, 4 * PIECE_BYTES), b""))

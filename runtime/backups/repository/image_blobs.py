@@ -1,13 +1,15 @@
-"""The blobs of images in a repository. Each is stored once per incarnation, in objects of bounded size.
+"""Stores container image blobs in a backup repository, split into objects of bounded size.
 
-    layers/sha256-H              a blob of at most PART_BYTES, or a part of a larger one, compressed
-    layers/sha256-H.parts        the digests of a larger blob's parts; written after them
+Each blob is stored once per incarnation (one cluster's folder in the repository):
+
+    layers/sha256-H              a blob of at most PART_BYTES, or one part of a larger blob, compressed
+    layers/sha256-H.parts        the digests of a larger blob's parts; written after the parts
     layers/NAME.damaged-N        NAME was found damaged for the Nth time
-    layers/NAME.replaced-N       NAME was written again after that, or found intact
+    layers/NAME.replaced-N       NAME was rewritten after that, or found intact
     images/sha256-H              a whole blob, as version 0.6.0 stores it
 
-Parts are named by their content, so an interrupted upload resumes. Only pruning deletes objects. Version 0.6.0 never
-opens the folder `layers`.
+Parts are content-addressed, so an interrupted upload resumes. Only pruning deletes objects. Version 0.6.0 never opens
+the folder `layers`.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ _MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced)-(?P<number>[0-9]
 
 
 class Repository(Protocol):
-    """The members of `repository.Repository` that this module uses. That class depends on this module."""
+    """The subset of `repository.Repository` that this module uses. It avoids a circular import."""
 
     location: Location
     incarnation: str
@@ -55,7 +57,7 @@ class Repository(Protocol):
 
 
 class BlobFolder:
-    """The blobs of one incarnation, as they were listed when it was opened. All methods raise StoreError."""
+    """One incarnation's image blobs, as listed when the folder was opened. All methods raise StoreError."""
 
     def __init__(self, repository: Repository, incarnation: str | None) -> None:
         self._repository = repository
@@ -69,7 +71,7 @@ class BlobFolder:
 
     @classmethod
     async def open(cls, repository: Repository, incarnation: str | None = None) -> Self:
-        """By default, open the repository's own incarnation."""
+        """Open and list the blobs of an incarnation, by default the repository's own."""
         folder = cls(repository, incarnation)
         folder._sizes, folder._whole_sizes = await folder._layers.list_sizes(), await folder._whole.list_sizes()
         for match in filter(None, map(_MARKER.fullmatch, folder._sizes)):
@@ -89,7 +91,7 @@ class BlobFolder:
         return name in self._sizes and not self._is_damaged(name)
 
     async def measure(self, digest: str) -> int | None:
-        """Return the stored size of a blob; None if an object of it is missing or known to be damaged."""
+        """Return the stored size of a blob, or None if any of its objects is missing or marked as damaged."""
         with suppress(RepositoryDamaged):
             names = [name_blob(each) for each in await self._list_parts(digest)]
             if all(map(self._is_intact, names)) and not self._is_damaged(name_blob(digest) + _PARTS):
@@ -97,7 +99,10 @@ class BlobFolder:
         return None if self._is_damaged(_name_whole(digest)) else self._whole_sizes.get(name_blob(digest))
 
     async def recheck(self, digest: str) -> None:
-        """Read a blob's marked objects again, up to the first damaged one. They may have been put back."""
+        """Reread a blob's objects that are marked as damaged, in case they were put back, and unmark the intact ones.
+
+        Stops at the first object that is still damaged.
+        """
         intact = []
         with suppress(RepositoryDamaged):
             parts = await self._list_parts(digest)
@@ -117,7 +122,7 @@ class BlobFolder:
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
 
     async def list_damaged(self, digest: str) -> list[str]:
-        """Return the locations of the objects for which `measure` rejects a blob."""
+        """Return the locations of the missing or damaged objects that make `measure` reject a blob."""
         name = name_blob(digest)
         if name in self._whole_sizes:
             return [self._whole.describe(name)]
@@ -147,7 +152,7 @@ class BlobFolder:
                 log.info("image_damage_not_marked", name=name, reason=str(error))
 
     def list_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes, None]]]:
-        """Return a reader for each stored form of a blob. They mark damage, so that the next backup repairs it."""
+        """Return a reader for each stored form of a blob. Readers mark damage, so that the next backup repairs it."""
         name = name_blob(digest)
         has_parts = name in self._sizes or name + _PARTS in self._sizes
         readers = [self._read_parts] * has_parts + [self._read_whole] * (name in self._whole_sizes)
@@ -169,7 +174,10 @@ class BlobFolder:
         return data
 
     async def mark_all_damage(self, digest: str) -> None:
-        """A reader stops at the first damaged part, and one backup should replace them all."""
+        """Read all of a blob's parts to mark every damaged one.
+
+        A normal reader stops at the first damaged part, but a single backup should replace them all.
+        """
         for part in self._parts.get(digest, ()) if self._is_own else ():
             if self._is_intact(name_blob(part)):
                 with suppress(RepositoryDamaged):
@@ -209,7 +217,10 @@ class BlobFolder:
         return digest, size
 
     async def write_known(self, pieces: AsyncIterator[bytes], digest: str, size: int) -> None:
-        """Upload a blob in a form that all nodes can read. Also raises WrongDigest, and then stores no blob."""
+        """Upload a blob with a known digest, in a format that all nodes can read.
+
+        Raises WrongDigest, without storing the blob, if the content does not match.
+        """
         async with aclosing(_verify(pieces, digest)) as verified:
             if self._repository.writes_restic:
                 await self.write(verified)
@@ -228,7 +239,10 @@ class BlobFolder:
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
 
     async def remove(self, digests: Collection[str], needed: Collection[str]) -> None:
-        """Delete these blobs with their parts unless `needed`, and nothing that a running backup may have uploaded."""
+        """Delete these blobs and their parts, unless they are in `needed`.
+
+        Nothing else is deleted, so anything that a running backup has uploaded is kept.
+        """
         unused = set(digests).difference(needed)
         for digest in sorted(unused):
             with suppress(RepositoryDamaged):
@@ -236,10 +250,10 @@ class BlobFolder:
         await self.prune(lambda digest: digest not in unused or digest in needed)
 
     async def prune(self, is_needed: Callable[[str], bool]) -> None:
-        """Delete unneeded blobs, the parts that no other blob has, and the remains of interrupted uploads."""
+        """Delete unneeded blobs, the parts that no other blob uses, and the leftovers of interrupted uploads."""
         used = set[str]()
         for digest in filter(is_needed, self.list_digests()):
-            # This raises for a damaged list, whose parts must stay: it may become readable again.
+            # This raises for a damaged parts list. Its parts must be kept, because the list may become readable again.
             used.update(await self._list_parts(digest))
 
         def select_unused(names: Iterable[str]) -> list[str]:
@@ -249,7 +263,7 @@ class BlobFolder:
         def is_used(digest: str) -> bool:
             return digest in used or is_needed(digest)
 
-        # Markers go last, so that a damaged object never looks intact.
+        # Markers are deleted last, so that a damaged object never looks intact.
         await self._whole.remove_many(select_unused(self._whole_sizes))
         unused = select_unused(self._sizes)
         await self._layers.remove_many([name for name in unused if not _MARKER.fullmatch(name)])
@@ -259,7 +273,7 @@ class BlobFolder:
 
 
 class ImageBlobs:
-    """Reads blobs from any incarnation, and never from a node. All methods raise StoreError."""
+    """Reads image blobs from any incarnation in the repository, never from a node. All methods raise StoreError."""
 
     def __init__(self, repository: Repository) -> None:
         self._repository = repository
@@ -268,7 +282,7 @@ class ImageBlobs:
     async def _list_folders(self) -> list[BlobFolder]:
         if self._folders is None:
             repository = self._repository
-            # Damage is repaired only in the own incarnation, so that is read first.
+            # Damage is repaired only in this cluster's own incarnation, so that is read first.
             names = sorted(await repository.list_incarnations(), key=lambda each: each != repository.incarnation)
             self._folders = [await BlobFolder.open(repository, each) for each in names]
         return self._folders
@@ -286,7 +300,7 @@ class ImageBlobs:
         raise ObjectLost(f"image blob {digest} in {self._repository.location} is missing or damaged")
 
     async def list_damaged(self, digest: str) -> list[str]:
-        """Return the locations of a blob's missing or damaged objects; none if any incarnation has it intact."""
+        """Return the locations of a blob's missing or damaged objects. Empty if any incarnation has it intact."""
         try:
             await self.measure(digest)
         except RepositoryDamaged:
@@ -294,14 +308,20 @@ class ImageBlobs:
         return []
 
     async def require_listed(self, points: Iterable[RecoveryPoint]) -> None:
-        """Raise ObjectLost if a complete point lacks a blob. Without their list, its parts would look unused."""
+        """Raise ObjectLost if a blob of a complete recovery point is missing.
+
+        Without the blob's parts list, its parts would look unused and be pruned.
+        """
         listed = await self.list_digests()
         for point in points:
             if point.complete and (absent := point.image_blobs - listed):
                 raise ObjectLost(f"image blob {min(absent)} of recovery point {point.id} of {point.name} is missing")
 
     async def read(self, digest: str) -> AsyncGenerator[bytes, None]:
-        """Yield a blob, and verify it. After damage, continue from another copy. Raises RepositoryDamaged."""
+        """Yield a blob's chunks and verify its digest, falling back to another copy on damage.
+
+        Raises RepositoryDamaged.
+        """
         problem, sent, checksum = "it is missing", 0, hashlib.sha256()
         for reader in [each for folder in await self._list_folders() for each in folder.list_readers(digest)]:
             try:
@@ -321,7 +341,7 @@ class ImageBlobs:
         raise RepositoryDamaged(f"image blob {digest} cannot be read from {self._repository.location}: {problem}")
 
     async def check(self, digest: str) -> None:
-        """Read a blob. Raises RepositoryDamaged, after which the next backup replaces the damaged objects."""
+        """Verify a blob by reading it. Raises RepositoryDamaged; the next backup then replaces the damaged objects."""
         try:
             async with aclosing(self.read(digest)) as pieces:
                 async for _ in pieces:
@@ -341,7 +361,7 @@ def _compress(data: bytes) -> bytes:
 
 
 def _expand(packed: bytes, digest: str) -> bytes | None:
-    """Return None unless the result has the digest."""
+    """Decompress a part, or return None if the result does not match the digest."""
     try:
         data = zstandard.ZstdDecompressor().stream_reader(packed).read(_MAX_OBJECT_BYTES)
     except zstandard.ZstdError:
@@ -350,7 +370,10 @@ def _expand(packed: bytes, digest: str) -> bytes | None:
 
 
 async def _split(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Yield at least one part. The last one follows only if `pieces` end without an error."""
+    """Regroup chunks into parts of PART_BYTES, yielding at least one part.
+
+    The last part is yielded only if `pieces` ends without an error.
+    """
     ahead = bytearray()
     async for piece in pieces:
         ahead += piece

@@ -1,14 +1,15 @@
-"""Lists the objects of one stack in one incarnation, and accounts for those that no manifest names.
+"""Lists one stack's objects in the backup repository, and classifies those that no manifest refers to.
 
-A missing manifest proves nothing: it may have been lost, or not copied yet. So the decision to delete is stored, as an
-empty *tombstone* in the stack's data folder. It is written before the manifest is deleted, and deleted after the data.
+A missing manifest does not prove that data may be deleted: it may have been lost, or not copied yet. The decision to
+delete is therefore stored as an empty *tombstone* object in the stack's data folder. The tombstone is written before
+the manifest is deleted, and removed after the data.
 
-    POINT.expired     retention or a person has expired this recovery point
+    POINT.expired     retention or a user has expired this recovery point
     POINT.failed      the cluster has recorded this backup as failed
-    OBJECT.expired    an expired point has used this `.blocks` object of an earlier backup
+    OBJECT.expired    an expired point used this `.blocks` object from an earlier backup
 
-A manifest or a pin overrides a tombstone. Data with neither a manifest nor a tombstone is an *orphan*, which only a
-person deletes.
+A manifest or a pin overrides a tombstone. Data with neither a manifest nor a tombstone is an *orphan*, which is deleted
+only at a user's request.
 """
 
 from __future__ import annotations
@@ -28,20 +29,20 @@ from runtime.volumes.backups.retries import tolerate_refusal
 
 EXPIRED, FAILED = ".expired", ".failed"
 DAMAGED = ".damaged"
-"""Ends the name of the empty object by which a reader records that another object is corrupt."""
+"""The name suffix of the empty marker with which a reader records that an object is corrupt."""
 EXPECTED = ".expected"
-"""Ends the name of the empty object that stands for a point which only the cluster remembers."""
+"""The name suffix of the empty marker for a recovery point that the cluster remembers but that has no manifest."""
 _SHORT_ID_LENGTH = 8
-"""As `restic snapshots` prints IDs."""
+"""The length of IDs in the output of `restic snapshots`."""
 
 
 def parse_run(name: str) -> str:
-    """Return the point ID with which an object's name begins, or ""."""
+    """Return the recovery point ID at the start of an object's name, or ""."""
     return match[0] if (match := re.match(POINT_ID, name)) else ""
 
 
 def began_before(run: str, before_s: float) -> bool:
-    """Return whether a backup began before a time. IDs have whole seconds, so that very second does not count."""
+    """Return whether a backup began before a time. IDs have whole seconds, so the same second does not count."""
     return parse_id_time(run) + 1 <= before_s
 
 
@@ -54,18 +55,18 @@ class Orphan:
 
     @property
     def was_completed(self) -> bool:
-        """Whether its backup got as far as the manifest, which is written right after `.contents`."""
+        """Whether the backup probably wrote its manifest, which is written right after the `.contents` object."""
         return any(each.endswith((".contents", EXPECTED)) for each in self.objects)
 
 
 @dataclass
 class Inventory:
-    """The listed objects of a stack.
+    """The listing of a stack's objects in the repository.
 
     Attributes:
-        objects, snapshots: the sizes of the data folder's objects, without markers, and of the restic snapshots.
+        objects, snapshots: the sizes of the data folder's objects, excluding markers, and of the restic snapshots.
         marked: the objects that a reader has found corrupt.
-        strays: the snapshots that no manifest names; None for a damaged one.
+        strays: the snapshots that no manifest refers to; the value is None for a damaged one.
     """
 
     listing: PointListing
@@ -80,9 +81,9 @@ class Inventory:
         return {each.rpartition(".")[0] for each in self.tombstones} - self.listing.ids - self.listing.pinned
 
     def list_orphans(self, before_s: float) -> dict[str, Orphan]:
-        """Return the orphans by point ID, except for backups that began after `before_s` and may still run.
+        """Return the orphans by point ID, except for backups that began after `before_s` and may still be running.
 
-        A snapshot that is damaged, or that a person has made or changed with restic, has its short ID as the key.
+        A snapshot that is damaged, or that a user made or changed with restic, is keyed by its short ID.
         """
         listed, pinned, needed = self.listing.ids, self.listing.pinned, list_objects(self.listing.points)
         explained = listed | self.list_released()
@@ -104,7 +105,7 @@ class Inventory:
 
 @dataclass(frozen=True)
 class StackFolders:
-    """The stores of one stack in one incarnation. Methods raise StoreError."""
+    """The folders of one stack in one incarnation (one cluster's part of the repository). Methods raise StoreError."""
 
     name: str
     manifests: Manifests
@@ -113,7 +114,9 @@ class StackFolders:
     scratch: Path | None
 
     async def take_inventory(self, *, reread: bool = False, with_snapshots: bool = True) -> Inventory:
-        """List manifests, tombstones and snapshots. In this order, a concurrent prune produces no false orphans."""
+        """List manifests, tombstones and snapshots, in this order so that a concurrent prune causes no false
+        orphans.
+        """
         listing, sizes = await self.manifests.read_all(self.name, reread=reread), await self.data.list_sizes()
         tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_run(name)}
         marked = {name.removesuffix(DAMAGED) for name in sizes if name.endswith(DAMAGED)}
@@ -132,7 +135,7 @@ class StackFolders:
         return found
 
     async def warn_of_absent(self, after: str, until_s: float) -> list[str]:
-        """Return a warning if a point later than the ID `after`, and up to a time, has data but no manifest."""
+        """Return a warning if a point newer than the ID `after`, up to `until_s`, has data but no manifest."""
         orphans = (await self.take_inventory(with_snapshots=False)).list_orphans(math.inf)
         absent = [key for key, each in orphans.items() if each.was_completed and parse_id_time(key) <= until_s]
         if (newest := max(absent, default="")) <= after:
@@ -143,7 +146,7 @@ class StackFolders:
         ]
 
     async def write_tombstones(self, names: Iterable[str]) -> None:
-        """Write tombstones if the store accepts them. A full store must still be pruned."""
+        """Write tombstones, ignoring a refusal, because a full store must still be prunable."""
         with tolerate_refusal(self.data.describe("")):
             await run_each(self.data.touch, sorted(names))
 

@@ -1,4 +1,4 @@
-"""The file that marks a repository. It holds the repository's random key, encrypted with the passphrase."""
+"""The key file that identifies a backup repository. It holds a random key, encrypted with the passphrase."""
 
 from __future__ import annotations
 
@@ -29,7 +29,11 @@ class _Versioned(Struct, frozen=True):
 
 
 class KeyFile(_Versioned, frozen=True):
-    """`checksum` distinguishes a damaged file from a wrong passphrase, and lets nodes check it without one."""
+    """The content of the key file.
+
+    `checksum` distinguishes a damaged file from a wrong passphrase, and lets nodes verify the file without the
+    passphrase.
+    """
 
     id: Annotated[str, Meta(pattern=r"^[0-9a-f]{16}$")]
     salt: Annotated[bytes, Meta(min_length=sealing.SALT_BYTES, max_length=sealing.SALT_BYTES)]
@@ -47,7 +51,10 @@ def _compute_checksum(repository_id: str, salt: bytes, wrapped: bytes) -> str:
 
 
 def normalize_passphrase(passphrase: str) -> bytes:
-    """After a disaster, the passphrase is typed again, in another editor and on another system."""
+    """Normalize a passphrase's Unicode form, line endings and surrounding whitespace, and encode it.
+
+    After a disaster, the passphrase is typed again, in another editor and on another system.
+    """
     text = unicodedata.normalize("NFC", passphrase.removeprefix("\ufeff").replace("\r\n", "\n").strip())
     if not text:
         raise WrongPassphrase("the passphrase is empty")
@@ -59,14 +66,17 @@ async def _derive_box(passphrase: str, salt: bytes) -> SecretBox:
 
 
 async def wrap_key(key: bytes, passphrase: str) -> KeyFile:
-    """Raises StoreError."""
+    """Encrypt the repository's key with the passphrase. Raises StoreError."""
     repository_id, salt = identify_key(key), secrets.token_bytes(sealing.SALT_BYTES)
     wrapped = bytes((await _derive_box(passphrase, salt)).encrypt(key))
     return KeyFile(FORMAT, repository_id, salt, wrapped, _compute_checksum(repository_id, salt, wrapped))
 
 
 async def unwrap_key(location: Location, passphrase: str) -> bytes:
-    """Raises WrongPassphrase, and the errors of `read_key_file`."""
+    """Read the key file and decrypt the repository's key.
+
+    Raises WrongPassphrase and the errors of `read_key_file`.
+    """
     file = await read_key_file(location)
     try:
         key = (await _derive_box(passphrase, file.salt)).decrypt(file.key)
@@ -78,14 +88,14 @@ async def unwrap_key(location: Location, passphrase: str) -> bytes:
 
 
 async def write_key_file(location: Location, file: KeyFile) -> None:
-    """Create or atomically replace the file, and read it back. Raises StoreError."""
+    """Create or atomically replace the key file, and verify it by reading it back. Raises StoreError."""
     await write_bytes(location.open(), KEY_FILE, msgspec.json.format(msgspec.json.encode(file)) + b"\n")
     if await read_key_file(location) != file:
         raise StoreError(f"{location}/{KEY_FILE} was changed by another writer at the same time")
 
 
 async def read_key_file(location: Location) -> KeyFile:
-    """Raises NoRepository, RepositoryDamaged and StoreError."""
+    """Read and validate the key file. Raises NoRepository, RepositoryDamaged or StoreError."""
     try:
         data = await read_start(location.open(), KEY_FILE, _MOST_BYTES)
     except ObjectMissing:

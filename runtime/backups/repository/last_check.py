@@ -1,4 +1,7 @@
-"""Remembers the last walk over all trees of a stack, so that a large stack needs only one a day."""
+"""Caches the results of the last full integrity check of a stack's backups.
+
+That check walks the directory trees of all recovery points, so a large stack gets it only once a day.
+"""
 
 from __future__ import annotations
 
@@ -10,32 +13,33 @@ from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, ResticStore
 
 SMALL_COST = 10_000
-"""The number of files up to which a walk is cheap enough for every backup."""
+"""The number of files up to which a walk is cheap enough to run after every backup."""
 _POINT_COST = 500
 _INTERVAL_S = 22 * 3600.0
 """Less than a day, so that every daily backup qualifies, even across a daylight saving change."""
 
 
 def is_due(last_s: float, now_s: float, points: Iterable[RecoveryPoint]) -> bool:
-    """Return whether to repeat work whose cost grows with the number of points."""
+    """Return whether an expensive check should run again: about a day has passed, or the points are small."""
     return abs(now_s - last_s) >= _INTERVAL_S or is_small(points)
 
 
 def is_small(points: Iterable[RecoveryPoint]) -> bool:
-    """Return whether walking these points is cheap. Each MiB counts as a file."""
+    """Return whether walking these points is cheap. Each MiB counts as one file."""
     costs = (_POINT_COST + (each.size_bytes >> 20) + sum(v.data.files for v in each.volumes) for each in points)
     return sum(costs) <= SMALL_COST
 
 
 @dataclass
 class LastCheck:
-    """In-memory results for one stack. Losing them only causes more checks.
+    """The in-memory check results for one stack. Losing them only causes extra checks.
 
     Attributes:
-        walked_s, whole, packs: when the trees were walked, the IDs of the points that had all their blobs, and the
-            size of each pack. A new point is added to `whole`, since its backup has checked the same.
-        read_s, intact: when the small objects were read, and the result for each corrupt or marked one.
-        collected_s, deferred: when unused packs were deleted, and the tombstones that wait for the next time.
+        walked_s, whole, packs: when the trees were last walked, the IDs of the points that had all their blobs, and the
+            size of each pack. A new point is added to `whole`, since its backup has already checked that.
+        read_s, intact: when the small objects were last read, and the result for each corrupt or marked one.
+        collected_s, deferred: when unused packs were last deleted, and the tombstones that are waiting for the next
+            time.
     """
 
     walked_s: float = -math.inf
@@ -50,7 +54,7 @@ class LastCheck:
         self.walked_s, self.whole, self.packs = at_s, set(whole), dict(packs)
 
     async def detect_changes(self, store: ResticStore) -> bool:
-        """Return whether the listings suggest damage, and if so, forget the last walk. Raises StoreError."""
+        """Return whether the listings suggest damage, and if so, invalidate the last walk. Raises StoreError."""
         indexes, marks, packs = [await store.list_sizes(folder) for folder in (INDEX, MARKS, DATA)]
         # Each pack has its own index file.
         has_changed = bool(marks) or len(indexes) != len(packs) or not self.packs.items() <= packs.items()

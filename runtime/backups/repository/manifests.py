@@ -1,4 +1,4 @@
-"""Lists, reads and writes the manifests of one incarnation's recovery points."""
+"""Lists, reads and writes the manifests of recovery points (stack backups) in one cluster's repository folder."""
 
 from __future__ import annotations
 
@@ -32,9 +32,10 @@ _PARALLEL_READS = 8
 
 
 class PointListing(Struct, frozen=True):
-    """`points` has the newest first. `damaged` has the error of each unreadable manifest, by the point's id.
+    """The recovery points found in a repository.
 
-    `pinned` has the ids of the points that nothing may delete, even if their manifests are absent.
+    `points` is ordered newest first. `damaged` maps the id of each unreadable manifest to its error. `pinned` holds the
+    ids of the points that must not be deleted, even if their manifests are missing.
     """
 
     points: list[RecoveryPoint]
@@ -51,7 +52,7 @@ class PointListing(Struct, frozen=True):
         return list(self.damaged.values())
 
     def select(self, wanted: str | None) -> RecoveryPoint:
-        """Like `select_point`, but raise RepositoryDamaged instead of silently passing over a damaged point."""
+        """Like `select_point`, but raise RepositoryDamaged instead of silently skipping a damaged point."""
         limit_s = find_time_limit(wanted)
         matching = [
             each
@@ -74,14 +75,20 @@ def name_manifest(point: RecoveryPoint) -> str:
 
 
 class Manifests:
-    """Manifests never change, so they are cached while they are listed. All methods raise StoreError."""
+    """Reads and writes manifests and their pins. All methods raise StoreError.
+
+    Manifests are immutable, so they are cached for as long as they are listed.
+    """
 
     def __init__(self, store: SealedStore, incarnation: str) -> None:
         self._store, self._incarnation = store, incarnation
         self._cache: dict[str, RecoveryPoint] = {}
 
     async def read_all(self, stack: str | None, *, reread: bool = False) -> PointListing:
-        """With `reread`, damage since an earlier call is found too."""
+        """List the recovery points of one stack, or of all stacks for None.
+
+        With `reread`, the cache is bypassed, so that damage since an earlier call is found too.
+        """
         listed = await self._store.list_sizes()
         names, markers = {name: match for name in listed if (match := _NAME.fullmatch(name))}, map_markers(listed)
         self._cache = {name: point for name, point in self._cache.items() if name in names}
@@ -92,7 +99,7 @@ class Manifests:
                 try:
                     points.append(await self.read(name) if reread or name not in self._cache else self._cache[name])
                 except ObjectLost as error:
-                    # Usually it was pruned meanwhile.
+                    # Usually it was just pruned in the meantime.
                     if name in await self._store.list_sizes():
                         damaged[names[name]["id"]] = str(error)
                 except RepositoryDamaged as error:
@@ -108,7 +115,10 @@ class Manifests:
         return PointListing(sort_points(points), damaged, frozenset(pinned))
 
     async def _is_pinned(self, newest_first: Sequence[Marker]) -> bool:
-        """Any pin counts, but only an unpin that was written with the repository's key."""
+        """Return whether the markers leave a point pinned.
+
+        Any pin marker counts, but an unpin marker counts only if it was written with the repository's key.
+        """
         for marker in newest_first:
             if marker.is_pin:
                 return True
@@ -118,7 +128,10 @@ class Manifests:
         return False
 
     async def set_pinned(self, point: RecoveryPoint, *, is_pinned: bool) -> None:
-        """Raises NoSuchPoint if a prune was faster. One that is slower finds the pin in `remove_unpinned`."""
+        """Pin or unpin a recovery point. Raises NoSuchPoint if a concurrent prune deleted it first.
+
+        A slower prune finds the pin in `remove_unpinned`.
+        """
         has_changed = await self.write_marker(name := name_manifest(point), is_pinned=is_pinned)
         if name not in await self._store.list_sizes():
             if has_changed and is_pinned:
@@ -126,7 +139,7 @@ class Manifests:
             raise NoSuchPoint(f"recovery point {point.id} was deleted meanwhile")
 
     async def write_marker(self, name: str, *, is_pinned: bool) -> bool:
-        """Pin or unpin the manifest `name`, which need not exist. Returns whether that was a change."""
+        """Pin or unpin the manifest `name`, which need not exist, and return whether anything changed."""
         markers = map_markers(await self._store.list_sizes()).get(name, ())
         if await self._is_pinned(markers) == is_pinned:
             return False
@@ -137,7 +150,7 @@ class Manifests:
         return True
 
     async def duplicate_pins(self, names: Collection[str]) -> None:
-        """Add the second marker to these manifests' pins, if it was lost or version 0.7.0 wrote only one."""
+        """Add the redundant second marker to these manifests' pins, if it was lost or version 0.7.0 wrote only one."""
         for name, (newest, *older) in map_markers(await self._store.list_sizes() if names else ()).items():
             if name in names and newest.is_pin and not (older and older[0].is_pin):
                 copy = newest._replace(number=newest.number + 1)
@@ -148,12 +161,15 @@ class Manifests:
         return self._store.describe(name)
 
     async def remove_damaged(self, name: str) -> None:
-        """Delete a damaged or absent manifest, with its markers. The caller has checked that it is not pinned."""
+        """Delete a damaged or missing manifest and its markers. The caller must check that it is not pinned."""
         markers = map_markers(await self._store.list_sizes()).get(name, [])
         await self._store.remove_many([name, *(each.name for each in reversed(markers))])
 
     async def remove_unpinned(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
-        """Delete the manifests of those that are not pinned, and return them. Their data must still be stored."""
+        """Delete the manifests of the unpinned `points`, and return those points.
+
+        Their data must still be stored, because a manifest is written back if its point is pinned concurrently.
+        """
 
         async def list_unpinned(among: Sequence[RecoveryPoint]) -> tuple[list[RecoveryPoint], list[str]]:
             markers = map_markers(await self._store.list_sizes()) if among else {}
@@ -166,7 +182,7 @@ class Manifests:
         for point in (each for each in removed if each not in free):
             # It was pinned between the listing and the deletion.
             await self.write(point)
-        # The oldest go first, so that an interruption does not revive a pin.
+        # Delete the oldest markers first, so that an interruption does not revive a pin.
         await self._store.remove_many(markers[::-1])
         return free
 
@@ -177,7 +193,7 @@ class Manifests:
 
     async def write(self, point: RecoveryPoint) -> None:
         name, data = name_manifest(point), msgspec.json.encode(point)
-        # What could not be read back must not count as a backup.
+        # A manifest that could not be read back must not count as a backup.
         if len(data) > _MOST_BYTES:
             raise StoreError(f"the manifest of {point.name} exceeds the limit of {_MOST_BYTES >> 20} MiB")
         self._decode(name, data)

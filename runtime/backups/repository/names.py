@@ -1,4 +1,7 @@
-"""The names of image blobs and base backups in a repository, which the daemon and the offline export share."""
+"""Object names for image blobs and base backups in a backup repository.
+
+They are shared by the daemon and the offline export.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +19,22 @@ POINTS = "points"
 
 
 def name_blob(digest: str) -> str:
-    """Colons are not valid in file names on SMB shares and Windows. Raises StoreError."""
+    """Return the object name for a blob's digest. Raises StoreError if the digest is invalid.
+
+    The colon is replaced, because it is not valid in file names on SMB shares and Windows.
+    """
     if not re.fullmatch(r"sha256:[0-9a-f]{64}", digest):
         raise StoreError(f"image blob: expected a digest such as sha256:…, got {digest[:80]!r}")
     return digest.replace(":", "-")
 
 
 def mark_owner(incarnation: str) -> str:
-    """Return the beginning of the names of an incarnation's WAL."""
+    """Return the name prefix of the WAL objects that one cluster incarnation writes."""
     return hashlib.sha256(incarnation.encode()).hexdigest()[:6]
 
 
 def name_base(point: RecoveryPoint, entry: VolumeEntry) -> BackupName:
-    """Return a volume of a recovery point as a base backup in a catalog of WAL."""
+    """Return the name under which a recovery point's volume appears as a base backup in a WAL catalog."""
     return BackupName(
         text=point.id,
         volume=entry.name,

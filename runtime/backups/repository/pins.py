@@ -1,7 +1,7 @@
-"""The names of the markers that pin and unpin a recovery point. They are stored beside its manifest.
+"""The marker objects that pin a recovery point against deletion, or unpin it. They are stored by its manifest.
 
-Each change adds a marker with the next number, and the highest one counts. So a key that can neither delete nor
-overwrite is enough for both.
+Each change adds a marker with the next number, and the highest number wins. Both actions therefore work with
+credentials that can neither delete nor overwrite.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _NAME = re.compile(r"(?P<manifest>.+)\.(?P<action>pin|unpin)-(?P<number>[1-9][0-
 
 
 class Marker(NamedTuple):
-    """Of two concurrent changes with the same number, the pin sorts last."""
+    """A pin or unpin marker. If two concurrent markers have the same number, the pin sorts last and wins."""
 
     number: int
     is_pin: bool
@@ -27,7 +27,7 @@ class Marker(NamedTuple):
 
 
 def map_markers(names: Iterable[str]) -> dict[str, list[Marker]]:
-    """Return the markers among the objects of a folder by their manifest, the newest first."""
+    """Group the markers among a folder's object names by manifest, newest first."""
     markers: dict[str, list[Marker]] = defaultdict(list)
     for match in filter(None, map(_NAME.fullmatch, names)):
         markers[match["manifest"]].append(Marker(int(match["number"]), match["action"] == "pin", match["manifest"]))

@@ -1,7 +1,8 @@
-"""A backup repository, as one incarnation of a cluster uses it.
+"""The backup repository: stores, lists, checks, restores and prunes recovery points (stack backups).
 
-A manifest is written after the objects that it names, and deleted before them. So every listed recovery point is whole,
-wherever a backup or a prune is interrupted.
+Each incarnation of a cluster (a disaster recovery creates a new one) writes to its own folder. A manifest is written
+after the objects that it refers to, and deleted before them. Every listed recovery point is therefore complete, no
+matter where a backup or prune is interrupted.
 """
 
 from __future__ import annotations
@@ -79,12 +80,12 @@ from runtime.waiting import open_plain_nursery
 
 _POINTS, _DATA = "points", "data"
 CONTENTS_FILE = "stack.json"
-"""The specs and secrets in an export, and in a project snapshot."""
+"""The name of the file with the specs and secrets, in an export and in a project snapshot."""
 PROBE_PREFIX = "hivemind-probe-"
 
 
 class Unlisted(Struct, frozen=True):
-    """An orphan of the stack `name`, or a recovery point whose manifest is damaged."""
+    """Identifies orphaned data of the stack `name`, or a recovery point whose manifest is damaged."""
 
     incarnation: str
     name: str
@@ -92,14 +93,17 @@ class Unlisted(Struct, frozen=True):
 
 
 class Repository:
-    """All methods raise StoreError or a subclass from `errors`. Without an `incarnation`, nothing can be added.
+    """A handle to a backup repository. It is read-only without an `incarnation`, the id of the writing cluster.
+
+    All methods raise StoreError or a subclass from `errors`.
 
     Attributes:
-        writes_restic: False while the cluster has nodes that cannot read that format.
+        writes_restic: whether new data is written in restic's format. False while the cluster has nodes that cannot
+            read it.
         is_append_only: whether the credentials cannot delete. Callers then leave pruning to `backup prune`.
 
     Args:
-        cache: a directory on disk, for what backups and prunes would otherwise download each time.
+        cache: a directory on disk for data that backups and prunes would otherwise download each time.
     """
 
     def __init__(self, location: Location, key: bytes, incarnation: str = "", cache: Path | None = None) -> None:
@@ -118,7 +122,7 @@ class Repository:
         await repository._refuse_existing()
         repository.is_append_only = not await _probe(location)
         wrapped, passkey = await key_file.wrap_key(repository.key, passphrase), await hash_passphrase(passphrase)
-        # The derivation takes long enough for another request to get ahead.
+        # Key derivation takes long enough for a concurrent request to create the repository first.
         await repository._refuse_existing()
         await key_file.write_key_file(location, wrapped)
         await repository._restic.set_passkey(passkey)
@@ -142,12 +146,15 @@ class Repository:
         return cls(location, await key_file.unwrap_key(location, passphrase), incarnation)
 
     async def check(self) -> None:
-        """Raise NoRepository unless this machine finds this repository at the location."""
+        """Raise NoRepository unless this same repository is at the location, as seen from this machine."""
         if (found := (await key_file.read_key_file(self.location)).id) != self.id:
             raise NoRepository(f"{self.location} has a different backup repository ({found} instead of {self.id})")
 
     async def probe(self) -> None:
-        """Also check that this machine can write, read and list there. Raises DeletionRefused unless append-only."""
+        """Like `check`, but also test that this machine can write, read and list objects.
+
+        Raises DeletionRefused if it cannot delete, unless the repository is append-only.
+        """
         with fail_fast():
             await self.check()
             if not await _probe(self.location) and not self.is_append_only:
@@ -168,7 +175,7 @@ class Repository:
         await self._restic.set_passkey(passkey)
 
     async def admit_restic(self, passphrase: str) -> None:
-        """Let restic read a repository of an earlier version. `passphrase` must have unlocked it."""
+        """Make a repository from an earlier version readable by restic. `passphrase` must already have unlocked it."""
         if await self._restic.read_passkey() is None:
             await self._restic.set_passkey(await hash_passphrase(passphrase))
 
@@ -191,7 +198,7 @@ class Repository:
 
     @asynccontextmanager
     async def _mark_damage(self, point: RecoveryPoint) -> AsyncIterator[None]:
-        """Record a corrupt object of this incarnation's data folder, so that surveys report it."""
+        """Mark an object in this incarnation's data folder that the block finds corrupt, so that checks report it."""
         try:
             yield
         except ObjectCorrupt as error:
@@ -206,7 +213,10 @@ class Repository:
         return self._manifests[incarnation]
 
     async def find_previous(self, name: str, volume: str, node: str = "") -> StoredData | None:
-        """Return the files for the next backup of a volume to build on. Among several entries, `node` decides."""
+        """Return the volume's latest file backup, as the base for an incremental backup.
+
+        If the recovery point has several entries for the volume, the one from `node` is preferred.
+        """
         for point in (await self._open_manifests(self.incarnation).read_all(name)).points:
             if entries := [each for each in point.volumes if each.name == volume and not each.dump]:
                 return next((each for each in entries if each.node == node), entries[0]).data
@@ -225,11 +235,11 @@ class Repository:
         progress: Progress | None = None,
         is_excluded: Callable[[str], bool] | None = None,
     ) -> AsyncIterator[FilesBackup | SnapshotBackup]:
-        """Yield a new backup of a volume of the stack `name`. Its temporary files are in `scratch`, without names.
+        """Start a file backup of a volume of the stack `name`. Its unnamed temporary files are created in `scratch`.
 
         Args:
-            is_doubtful: whether stored data may be damaged, so that none is reused without reading it.
-            is_excluded: which paths to leave out. Only restic's format can do that.
+            is_doubtful: whether stored data may be damaged, so that none is reused without being read.
+            is_excluded: selects the paths to leave out. Only restic's format supports this.
         """
         async with AsyncExitStack() as stack:
 
@@ -281,7 +291,7 @@ class Repository:
         volume: str,
         is_doubtful: bool = False,
     ) -> StoredData:
-        """Store a dump that is in the form of `dump_format`. The options are those of `begin_files`."""
+        """Store a database dump in the format of `dump_format`. The options are as for `begin_files`."""
         if self.writes_restic:
             async with self.begin_files(name, point_id, None, volume=volume, is_doubtful=is_doubtful) as backup:
                 assert isinstance(backup, SnapshotBackup)
@@ -291,7 +301,7 @@ class Repository:
         return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
 
     async def write_project(self, point: RecoveryPoint, files: Mapping[str, bytes]) -> StoredData:
-        """Store a point's compose project for restic. `files` has the contents by relative path."""
+        """Store a point's compose project as a restic snapshot. `files` maps relative paths to contents."""
         await self._restic.refuse_other_keys(point.incarnation, point.name)
         async with self.begin_files(point.name, point.id, None, volume=PROJECT_TAG) as backup:
             assert isinstance(backup, SnapshotBackup)
@@ -299,14 +309,17 @@ class Repository:
             return await backup.write_project(files)
 
     async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> StoredData:
-        """Store up to MOST_BYTES for a recovery point."""
+        """Store a small object, of up to MOST_BYTES, for a recovery point."""
         record = name_object(point_id, kind)
         packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, data, is_last=True))
         stored_bytes = await self.open_folder(_DATA, name).put(record, packed)
         return StoredData(name=record, stored_bytes=stored_bytes, size_bytes=len(data))
 
     async def write_point(self, point: RecoveryPoint, contents: bytes) -> RecoveryPoint:
-        """Complete a recovery point whose volumes are stored. If it already exists, return the stored one."""
+        """Complete a recovery point whose volumes are stored, by writing its specs and manifest.
+
+        If the point already exists, return the stored one.
+        """
         if len(contents) > MOST_BYTES:
             raise StoreError(f"the specs and secrets of {point.name} exceed the limit of {MOST_BYTES >> 20} MiB")
         manifests, store = self._open_manifests(point.incarnation), self._open_data(point)
@@ -314,7 +327,7 @@ class Repository:
         if known := next((each for each in earlier if each.id == point.id), None):
             return known
         stored = await self.write_record(point.name, point.id, "contents", contents)
-        # The number of the run keeps the order if earlier manifests are absent.
+        # The run number preserves the order even if earlier manifests are missing.
         sequence = max(point.number, 1 + max((each.sequence for each in earlier), default=0))
         point = replace(point, contents=stored, sequence=sequence)
         check_objects(store, point.objects, await store.list_sizes())
@@ -322,7 +335,7 @@ class Repository:
         if point.snapshots and (lost := point.snapshots.keys() - await restic.list_sizes(SNAPSHOTS)):
             raise ObjectLost(f"{restic.describe(SNAPSHOTS, min(lost))} is missing")
         await manifests.write(point)
-        # A prune that takes this backup for a failed one either sees the manifest, or has deleted a snapshot by now.
+        # A prune that mistakes this backup for a failed one either sees the manifest, or has deleted a snapshot by now.
         if point.snapshots and point.snapshots.keys() - (names := await restic.list_sizes(SNAPSHOTS)):
             try:
                 async with open_pruner(self._open_stack(point.name, point.incarnation), point.at_s) as pruner:
@@ -335,7 +348,7 @@ class Repository:
         return point
 
     async def list_points(self, name: str | None = None, incarnation: str | None = None) -> PointListing:
-        """Return the recovery points of one stack or all, from one incarnation or all."""
+        """Return the recovery points, optionally filtered by stack and by incarnation."""
         return await self._list(name, incarnation, reread=False)
 
     async def _list(self, name: str | None, incarnation: str | None, *, reread: bool) -> PointListing:
@@ -351,14 +364,20 @@ class Repository:
         return PointListing(sort_points(points), damaged, pinned)
 
     async def find_point(self, name: str, wanted: str | None = None, incarnation: str | None = None) -> RecoveryPoint:
-        """Return the point of a stack that `PointListing.select` chooses. Also raises NoSuchPoint."""
+        """Return the stack's point that the selector `wanted` chooses; see `PointListing.select`.
+
+        Raises NoSuchPoint if there is none.
+        """
         try:
             return (await self._list(name, incarnation, reread=True)).select(wanted)
         except NoSuchPoint as error:
             raise NoSuchPoint(f"stack {name!r} in {self.location}: {error}") from None
 
     async def warn_of_absent(self, name: str, incarnation: str, after: str, until_s: float) -> list[str]:
-        """Return a warning if a selection by time has skipped a point. `after` is the selected ID, or ""."""
+        """Return a warning if a selection by time skipped a point whose manifest is missing.
+
+        `after` is the selected ID, or "".
+        """
         data = self.open_folder(_DATA, name, incarnation=incarnation)
         restic = self._restic.open(incarnation, name, is_writable=False)
         folders = StackFolders(name, self._open_manifests(incarnation), data, restic, self._scratch)
@@ -374,7 +393,7 @@ class Repository:
         await self.check_volumes(point)
 
     async def check_volumes(self, point: RecoveryPoint) -> None:
-        """The part of `check_point` that reads the stack's whole index."""
+        """Check that the volumes' blobs are present. This part of `check_point` reads the stack's whole index."""
         if point.snapshots:
             async with self._open_blobs(point) as blobs:
                 for entry in (each for each in point.volumes if each.data.tree):
@@ -390,14 +409,14 @@ class Repository:
                 await reading.check_files(blobs, point.snapshots)
 
     async def list_objects(self, point: RecoveryPoint) -> dict[str, int]:
-        """Return the size of each pack and other object with data of a point, by the name for `read_objects`."""
+        """Return the size of each pack and other object that holds a point's data, by the name for `read_objects`."""
         if not point.snapshots:
             return point.objects
         async with self._open_blobs(point) as blobs:
             return point.objects | await reading.list_packs(blobs, point.snapshots.values())
 
     async def read_objects(self, point: RecoveryPoint, names: Collection[str]) -> None:
-        """Download objects, and raise RepositoryDamaged unless each is as it was written."""
+        """Download objects, and raise RepositoryDamaged unless each is exactly as it was written."""
         store, plain = self._open_data(point), point.objects.keys() & names
         for name in sorted(plain):
             async with self._mark_damage(point), store.read(name) as pieces:
@@ -408,13 +427,15 @@ class Repository:
                 await reading.verify_packs(blobs, packs)
 
     async def check_manifest(self, point: RecoveryPoint) -> None:
-        """The part of `check_point` that takes a few requests."""
+        """Check the manifest and the sizes of its objects. This part of `check_point` takes only a few requests."""
         await self._open_manifests(point.incarnation).read(name_manifest(point))
         store = self._open_data(point)
         check_objects(store, point.objects, await store.list_sizes())
 
     async def read_contents(self, point: RecoveryPoint, *, salvages: bool = False) -> bytes:
-        """Return the `contents` that `write_point` was given. With `salvages`, fall back to the project snapshot."""
+        """Return the specs and secrets that `write_point` stored. With `salvages`, fall back to the project
+        snapshot.
+        """
         if point.contents is None:
             raise RepositoryDamaged(f"recovery point {point.id} has no specs")
         try:
@@ -443,7 +464,7 @@ class Repository:
                 return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
 
     def _open_blobs(self, point: RecoveryPoint, *, is_cached: bool = True) -> AbstractAsyncContextManager[Blobs]:
-        """A reader marks the damage that it finds in this incarnation, so that the next backup repairs it."""
+        """Open a point's restic blobs. Damage in this incarnation is marked, so that the next backup repairs it."""
         is_own = point.incarnation == self.incarnation
         store = self._restic.open(point.incarnation, point.name, is_writable=is_own, is_cached=is_own and is_cached)
         return open_blobs(store, self._scratch)
@@ -458,12 +479,14 @@ class Repository:
         lost: list[str] | None = None,
         reserve: Callable[[int], Awaitable[None]] | None = None,
     ) -> None:
-        """Unpack a volume into an empty directory, or continue in one that `is_resumable`. Also raises OSError.
+        """Restore a volume's files into an empty directory, or resume in one that `is_resumable`.
+
+        This can also raise OSError.
 
         Args:
-            lost: salvage a damaged snapshot, and add the paths of its damaged files here. They have zeros in place of
-                what cannot be read.
-            reserve: gets the size of the files before any is written, and raises if they do not fit.
+            lost: if given, a damaged snapshot is salvaged, and the paths of its damaged files are appended here. Their
+                unreadable parts are filled with zeros.
+            reserve: called with the total size of the files before any is written. It raises if they do not fit.
         """
         with _translate_damage(self._open_data(point), entry.data):
             if entry.data.tree:
@@ -481,10 +504,10 @@ class Repository:
     async def read_volume(
         self, point: RecoveryPoint, entry: VolumeEntry, only: str | None = None, *, lost: list[str] | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield a volume as a compressed tar, or as a dump in the form of `dump_format`.
+        """Stream a volume as a compressed tar, or as a dump in the format of `dump_format`.
 
         Args:
-            only: a path such as `a/b`. The tar may then lack what is neither above nor below it.
+            only: a path such as `a/b`. The tar may then omit everything except that path, its parents and its contents.
             lost: as for `restore_files`.
         """
         async with self._mark_damage(point), AsyncExitStack() as stack:
@@ -502,7 +525,9 @@ class Repository:
             yield await stack.enter_async_context(aclosing(in_turn(packed)))
 
     def _open_writable(self, incarnation: str, *folders: str) -> SealedStore:
-        """Only a person's request changes the folder of another incarnation."""
+        """Open a writable folder of any incarnation. Another incarnation's folder is changed only at a user's
+        request.
+        """
         return SealedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
 
     def _open_stack(self, name: str, incarnation: str, *, is_cached: bool = True) -> StackFolders:
@@ -512,7 +537,7 @@ class Repository:
         return StackFolders(name, manifests, open_writable(_DATA, name), restic, self._scratch)
 
     async def set_pinned(self, point: RecoveryPoint | Unlisted, *, is_pinned: bool) -> None:
-        """Protect a recovery point from every deletion, or end that. Also raises NoSuchPoint."""
+        """Pin a recovery point to protect it from all deletion, or unpin it. Can raise NoSuchPoint."""
         manifests = Manifests(self._open_writable(point.incarnation, _POINTS), point.incarnation)
         if isinstance(point, Unlisted):
             await manifests.write_marker(f"{point.name}.{point.id}", is_pinned=is_pinned)
@@ -520,7 +545,7 @@ class Repository:
             await manifests.set_pinned(point, is_pinned=is_pinned)
 
     async def find_unlisted(self, name: str | None = None) -> list[Unlisted]:
-        """Return the orphans and damaged manifests of one stack or all. A running backup looks like an orphan."""
+        """Return the orphans and damaged manifests of one stack or of all. A running backup looks like an orphan."""
         unlisted = list[Unlisted]()
         for incarnation in await self.list_incarnations():
             for stack in [name] if name else await self._list_stacks(incarnation):
@@ -534,9 +559,10 @@ class Repository:
         return sorted({*with_data, *await self._restic.list_stacks(incarnation)})
 
     async def remove_point(self, point: RecoveryPoint | Unlisted) -> None:
-        """Delete a recovery point or an orphan at a person's request. Raises PointPinned.
+        """Delete a recovery point or an orphan at a user's request. Raises PointPinned.
 
-        In this incarnation, a running backup may build on its data, so that is left to the next prune.
+        In this incarnation, a running backup may build on the point's data, so deleting the data is left to the next
+        prune.
         """
         folders = self._open_stack(point.name, point.incarnation)
         if isinstance(point, Unlisted):
@@ -544,21 +570,22 @@ class Repository:
         elif not await expire_points(folders, [point]):
             raise PointPinned(point.name, point.id)
         if point.incarnation != self.incarnation and not (left := await folders.manifests.read_all(point.name)).damaged:
-            # That cluster may still make backups. If this was its last point of the stack, it is taken to be gone.
+            # That cluster may still be making backups. If this was its last point of the stack, the cluster is assumed
+            # to be gone.
             prune = StackPrune(folders, LastCheck(), clock.now_s(), resumes=bool(left.points))
             await prune.run(PointRetention(last=sys.maxsize), (), ())
 
     async def record_failures(self, name: str, failed: Collection[str]) -> None:
-        """Let any later prune delete the remains of the backups with these point IDs, unless they wrote a manifest."""
+        """Mark these point IDs as failed backups, unless they have a manifest, so that a prune deletes their data."""
         if failed:
             folders = self._open_stack(name, self._require_incarnation())
             found = await folders.take_inventory(with_snapshots=False)
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
     async def expect_point(self, name: str, point_id: str) -> None:
-        """Record a point that the cluster remembers as an orphan, if its stack has packs but no manifest.
+        """Record a point that the cluster remembers as an orphan, if its stack has packs but no manifest at all.
 
-        In an unfinished copy of the repository, nothing else may show that those packs are in use.
+        In an unfinished copy of the repository, there may be no other sign that those packs are in use.
         """
         folders = self._open_stack(name, self._require_incarnation())
         if (await folders.manifests.read_all(name)).ids:
@@ -580,13 +607,14 @@ class Repository:
         failed: Collection[str] = (),
         resumes: bool = True,
     ) -> Pruned:
-        """Delete this incarnation's expired points of a stack, their data, and the remains of failed backups.
+        """Delete a stack's expired points in this incarnation, their data, and the leftovers of failed backups.
 
         Args:
-            before_s: a time at which no backup of the stack was running. What later runs have stored is kept.
-            protect: the ids of points to keep in any case, like those that are pinned.
-            failed: the point ids of failed backups, in case a full store has refused `record_failures`.
-            resumes: whether a later backup may use what failed ones have uploaded since the newest complete point.
+            before_s: a time at which no backup of the stack was running. Data that later backups have stored is kept.
+            protect: the ids of points to keep regardless, as if they were pinned.
+            failed: the point ids of failed backups, in case a full store refused `record_failures`.
+            resumes: whether a later backup may reuse the data that failed backups have uploaded since the newest
+                complete point.
         """
         folders = self._open_stack(name, self._require_incarnation())
         return await StackPrune(folders, self._checks[name], before_s, resumes=resumes).run(keep, protect, failed)
@@ -597,7 +625,7 @@ class Repository:
             await pruner.repair_index()
 
     async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> Findings:
-        """Return this incarnation's damaged points and orphans of a stack. Nothing is deleted.
+        """Find a stack's damaged points and orphans in this incarnation. Nothing is deleted.
 
         Args:
             before_s: as for `prune`.
@@ -612,13 +640,14 @@ class Repository:
         return findings
 
     async def has_marked_damage(self, name: str) -> bool:
-        """Return whether a stack has packs or index files that backups must not rely on."""
+        """Return whether a stack has packs or index files marked as damaged, which backups must not rely on."""
         return bool(await self._restic.open(self.incarnation, name, is_writable=False).list_sizes(MARKS))
 
     async def list_all_points(self, name: str | None = None) -> list[RecoveryPoint]:
-        """Return this incarnation's points of one stack or all, for deciding which images, WAL or states may go.
+        """Return this incarnation's complete list of points, for deciding which images, WAL or states can be deleted.
 
-        Raises RepositoryDamaged if a manifest is damaged, and ObjectLost if one is absent.
+        `name` limits the list to one stack. Raises RepositoryDamaged if a manifest is damaged, and ObjectLost if one is
+        missing.
         """
         absent = list[tuple[str, str]]()
         for stack in [name] if name else await self._list_stacks(self.incarnation):
@@ -643,7 +672,10 @@ def open_repository(
     resolve: Resolve | None = None,
     cache: Path | None = None,
 ) -> Repository:
-    """Return a repository without contacting it. `resolve` applies to guarded targets. Raises StoreError."""
+    """Create a repository handle without contacting the store. Raises StoreError.
+
+    `resolve` checks the address of a target that is restricted (`guarded`).
+    """
     target = access.target
     sealed, is_guarded = (target.secret_key_sealed, target.guarded) if isinstance(target, S3Target) else (None, False)
     if is_guarded and resolve is None:
@@ -659,7 +691,7 @@ def open_repository(
 
 
 async def _probe(location: Location) -> bool:
-    """Return whether the test object could be deleted again."""
+    """Write, list and read a test object, and return whether it could be deleted again."""
     store, name, data = location.open(), f"{PROBE_PREFIX}{secrets.token_hex(8)}", secrets.token_bytes(64)
     may_delete = True
     await write_bytes(store, name, data)
@@ -695,6 +727,6 @@ def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
 def _translate_damage(store: SealedStore, data: StoredData) -> Iterator[None]:
     try:
         yield
-    # tarfile passes odd numbers and names in headers on to the system.
+    # tarfile passes invalid numbers and names from headers on to the operating system.
     except (ArchiveError, ValueError, OverflowError) as error:
         raise RepositoryDamaged(f"{store.describe(data.name)} is damaged: {error}") from error

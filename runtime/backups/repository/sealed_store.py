@@ -1,4 +1,7 @@
-"""A folder of a repository. Each object has a key derived from its path, so no object can pass for another."""
+"""An encrypted folder in a backup repository.
+
+Each object's key is derived from its path, so one object cannot be substituted for another.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 CLUSTERS = "clusters"
 MOST_BYTES = 256 << 20
-"""The default limit for an object that is read into memory."""
+"""The default size limit for an object that is read into memory."""
 _NAME = re.compile(OBJECT_NAME)
 
 
@@ -35,7 +38,9 @@ def check_name(name: str) -> str:
 
 
 class SealedStore:
-    """A BackupStore that encrypts. Reads raise RepositoryDamaged, and never return a byte that was not written.
+    """A BackupStore that encrypts and authenticates its objects.
+
+    Reads raise RepositoryDamaged rather than return any byte that was not written.
 
     Args:
         check: raises StoreError unless the location holds this repository. Without it, the store is read-only.
@@ -137,7 +142,7 @@ class SealedStore:
         return sealing.Key(bytes(sealing.SALT_BYTES), secret)
 
     def recheck(self) -> None:
-        """Check the location and create the folder again before the next write, for a store that is kept for long."""
+        """Make the next write check the location and create the folder again. This is for long-lived stores."""
         self._is_prepared = False
 
     async def _prepare(self) -> None:

@@ -1,4 +1,8 @@
-"""The restic repositories of all stacks and incarnations, and the passphrase by which restic opens them."""
+"""Opens the per-stack restic repositories inside a backup repository, and manages their key files.
+
+There is one restic repository for each stack and cluster incarnation. The key files let restic itself open them with
+the backup passphrase.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +25,25 @@ _RESTIC, _PASSKEY = "restic", "passkey"
 
 
 class _StoredPasskey(Struct, frozen=True):
-    """`checksum` covers the repository's key file. Version 0.6.0 changes only that file with the passphrase."""
+    """The stored hash of the passphrase, with the `checksum` of the repository's key file that it belongs to.
+
+    The checksum detects a stale hash, because version 0.6.0 updates only the key file when the passphrase changes.
+    """
 
     checksum: str
     passkey: Passkey
 
 
 async def hash_passphrase(passphrase: str) -> Passkey:
-    """Raises StoreError."""
+    """Derive the scrypt hash of a passphrase for restic's key files. Raises StoreError."""
     return await trio.to_thread.run_sync(derive_passkey, key_file.normalize_passphrase(passphrase))
 
 
 class ResticStores:
-    """All methods raise StoreError. `check` and `cache` are those of `ResticStore`, for all stacks."""
+    """Opens the restic repositories of all stacks. All methods raise StoreError.
+
+    `check` and `cache` are as for `ResticStore`.
+    """
 
     def __init__(
         self, location: Location, key: bytes, check: Callable[[], Awaitable[None]], cache: Path | None
@@ -52,7 +62,7 @@ class ResticStores:
         return SealedStore(self._location, self._key, [_RESTIC], self._check)
 
     async def read_passkey(self) -> Passkey | None:
-        """Return None if nobody has entered the present passphrase in this version."""
+        """Return the stored passphrase hash, or None if the current passphrase has not been entered in this version."""
         try:
             stored = msgspec.json.decode(await self._open_keys().get(_PASSKEY), type=_StoredPasskey)
         except (RepositoryDamaged, msgspec.DecodeError):
@@ -72,7 +82,7 @@ class ResticStores:
             )
 
     async def set_passkey(self, passkey: Passkey) -> None:
-        """Let the passphrase of the repository's key file, and no other, open all restic repositories."""
+        """Rewrite the key files of all restic repositories, so that only the repository's passphrase opens them."""
         checksum = (await key_file.read_key_file(self._location)).checksum
         await self._open_keys().put(_PASSKEY, msgspec.json.encode(_StoredPasskey(checksum, passkey)))
         for incarnation in await SealedStore(self._location, self._key, [CLUSTERS]).list_folders():

@@ -1,4 +1,4 @@
-"""Finds the damaged recovery points and the orphans of a stack, without downloading intact file data."""
+"""Checks a stack's backups for damaged recovery points and orphaned data, without downloading intact file data."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from runtime.volumes.backups.retries import tolerate_refusal
 
 
 class StackSurvey:
-    """One survey of a stack. Methods raise StoreError."""
+    """One integrity check of a stack's backups. Methods raise StoreError."""
 
     def __init__(self, folders: StackFolders, images: ImageBlobs, last: LastCheck, before_s: float) -> None:
         self._folders, self._images, self._last, self._before_s = folders, images, last, before_s
         self._damaged: dict[str, set[str]] = defaultdict(set)
 
     async def run(self, *, rereads: bool) -> Findings:
-        """Return the findings. With `rereads`, also download each point's manifest, records and snapshot files."""
+        """Run the check. With `rereads`, also download each point's manifest, small records and snapshot files."""
         folders, damaged = self._folders, self._damaged
         found = await folders.take_inventory(reread=rereads)
         points = found.listing.points
@@ -44,10 +44,10 @@ class StackSurvey:
         for point in points:
             wrong = (name for name, size in point.objects.items() if found.objects.get(name) != size or name in corrupt)
             damaged[point.id].update(map(folders.data.describe, wrong))
-            # An incomplete point may name images that were never stored.
+            # An incomplete point may refer to images that were never stored.
             damaged[point.id].update(*(lost_blobs[each] for each in point.image_blobs if point.complete))
         await self._check_trees([each for each in points if each.snapshots])
-        # A point that was deleted meanwhile is not damaged, and one that was completed is no orphan.
+        # A point that was deleted in the meantime is not damaged, and one that was completed is not an orphan.
         listed = (await folders.manifests.read_all(folders.name)).ids
         return Findings(
             checked=frozenset(found.listing.ids & listed),
@@ -63,7 +63,9 @@ class StackSurvey:
         }
 
     async def _read_small_objects(self, found: Inventory) -> None:
-        """Read the specs and checksums of all points, and the marked objects, which may be readable again."""
+        """Read the specs and checksums of all points, and the objects marked as damaged, which may be readable
+        again.
+        """
         points, intact = found.listing.points, dict[str, bool]()
         records = (each for point in points for each in (point.contents, *(v.sync_base for v in point.volumes)))
         names = {*(each.name for each in records if each is not None), *found.marked}
@@ -84,7 +86,7 @@ class StackSurvey:
         self._last.intact = intact
 
     async def _repair_snapshots(self, points: Sequence[RecoveryPoint]) -> None:
-        """Write damaged snapshot files again from their manifests. Only restic needs them."""
+        """Rewrite damaged snapshot files from their manifests. Only restic itself needs these files."""
         folders, store = self._folders, self._folders.restic
 
         async def repair(point: RecoveryPoint) -> None:

@@ -1,4 +1,4 @@
-"""Distinguishes an unreadable object, which is damage, from a store that is down.
+"""Distinguishes an unreadable object in a backup repository, which is damage, from a store that is down.
 
 Both can produce the same error: EIO comes from a bad sector and from a lost NFS server, and AccessDenied from one
 object's ACL and from revoked credentials. An object counts as damaged only if it fails while the key file is readable.
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 async def rule_out_outage(location: Location, error: StoreError) -> None:
-    """Raise StoreUnavailable, with the message of `error`, unless the store returns the key file."""
+    """Raise StoreUnavailable, with the message of `error`, unless the store can return the key file."""
     try:
         with fail_fast():
             await location.open().read_range(KEY_FILE, 0, 1)
@@ -27,7 +27,10 @@ async def rule_out_outage(location: Location, error: StoreError) -> None:
 
 
 async def read_confirmed(location: Location, read: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of `read`. Raises ObjectUnreadable only for damage, and otherwise StoreError."""
+    """Call `read`, and confirm a failure before reporting it as damage.
+
+    Raises ObjectUnreadable only for a damaged object, and another StoreError otherwise.
+    """
     try:
         return await read()
     except (ObjectUnreadable, ReadFailed) as error:

@@ -1,4 +1,7 @@
-"""Where a repository keeps WAL, and which recovery points are its base backups. This also runs without a daemon."""
+"""The layout of PostgreSQL WAL archives in a backup repository, and which recovery points are their base backups.
+
+This module also works without a daemon.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from runtime.volumes.backups.names import BackupName
 
 WAL = "wal"
 WINDOW_S = 7 * 86400.0
-"""Older points are no base backups, or the oldest monthly point would keep all WAL since."""
+"""Older points do not count as base backups. Otherwise the oldest monthly point would retain all WAL since then."""
 _FEWEST_BASES = 2
 
 
@@ -27,7 +30,10 @@ def list_snapshots(points: Iterable[RecoveryPoint], volume: str) -> list[tuple[R
 def select_bases(
     snapshots: Iterable[tuple[RecoveryPoint, VolumeEntry]], now_s: float = math.inf, steps: Steps = NO_STEPS
 ) -> list[BackupName]:
-    """`snapshots` has the newest of each incarnation first."""
+    """Return the volume snapshots that serve as base backups for WAL replay.
+
+    `snapshots` must be ordered newest first within each cluster incarnation.
+    """
     lines: dict[tuple[str, str], list[BackupName]] = defaultdict(list)
     for point, entry in snapshots:
         newer = lines[point.incarnation, entry.line]
@@ -38,11 +44,11 @@ def select_bases(
 
 
 async def remove_stack_wal(repository: Repository, stack: str) -> None:
-    """Delete this incarnation's WAL of a stack that has neither apps nor recovery points. Raises StoreError."""
+    """Delete this cluster's WAL for a stack that has neither apps nor recovery points. Raises StoreError."""
     try:
         await repository.list_all_points(stack)
     except ObjectLost:
-        # The WAL goes when a person deletes the point whose manifest is absent.
+        # The WAL is deleted once a user deletes the point whose manifest is missing.
         return
     for volume in await repository.open_folder(WAL, stack).list_folders():
         folder = repository.open_folder(WAL, stack, volume)

@@ -1,7 +1,7 @@
-"""This node's part in the restores of stacks. See `consensus.model.restore`.
+"""This node's work in restoring a stack from a backup. See `consensus.model.restore`.
 
-node     follows the state, retries, and reports
+node     watches the cluster's state, runs and retries the restore steps, and reports their results
 checks.py  checks the databases of restore tests
-excluded_files  adds the live files that backups exclude to restored data
-fetch    fills the new copy of a volume, and loads a dump after the swap
+excluded_files  carries the live files that backups exclude over into the restored data
+fetch    fills the new copy of a volume, and loads a database dump after the copy is swapped in
 """

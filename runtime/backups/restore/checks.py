@@ -1,4 +1,4 @@
-"""Checks a restored database by making a dump of it, which reads every row."""
+"""Verifies a restored database by dumping it, which reads every row."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ CHECK_DATABASE = Service("restore.check_database", DatabaseCheck, str, 6 * 3600.
 
 
 async def check_database(dumps: DumpCommands, check: DatabaseCheck) -> str:
-    """Return the damage; "" if there is none. Raises DumpFailed if nothing can be read, as without a login."""
+    """Dump the database, and return a description of any damage, or "" if there is none.
+
+    Raises DumpFailed if nothing can be read at all, for example because the login fails.
+    """
     task, stderr = await dumps.find_replica(check.volume, check.app), StderrTail()
     try:
         await dumps.call_preset(check.preset, "prepare", task, stderr)

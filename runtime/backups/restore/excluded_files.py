@@ -1,4 +1,7 @@
-"""Adds the live files that backups exclude to a restored directory. No backup has them, so a restore keeps them."""
+"""Carries the live files that backups exclude over into a restored directory.
+
+No backup contains these files, so a restore would otherwise lose them.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,10 @@ _FICLONE = 0x40049409
 
 
 def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: FileFilter | None = None) -> list[str]:
-    """Link or copy the files that `restored` lacks, and follow no symbolic link. It blocks, and raises OSError.
+    """Hard-link or copy the excluded files of `live` that `restored` lacks, without following symlinks.
 
-    Returns the excluded paths for which there is no place, because their directory is a file in `restored`.
+    Returns the excluded paths that could not be kept, because their directory is a file in `restored`. Blocks, and
+    raises OSError.
     """
     waiting, folders, lost = [(".", False)], {"."}, list[str]()
     with closing(OpenFolder(str(live))) as source, closing(OpenFolder(str(restored))) as target:
@@ -40,7 +44,7 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
 
         while waiting:
             folder, is_inside = waiting.pop()
-            # Other stacks and the host's programs may delete files of a host path meanwhile.
+            # Other stacks and the host's programs may delete files in a host path concurrently.
             try:
                 with os.scandir(source.enter(folder)) as entries:
                     found = [(f"{folder}/{each.name}", each.is_dir(follow_symlinks=False)) for each in entries]
@@ -73,7 +77,7 @@ def warn_of_unkept(what: str, paths: Sequence[str]) -> list[str]:
 
 
 def _add(source: str, target: str) -> None:
-    """Add a file, or an empty directory. It appears complete or not at all."""
+    """Atomically link or copy a file, or create an empty directory, unless the target exists."""
     status = os.lstat(source)
     if os.path.lexists(target) or stat.S_ISSOCK(status.st_mode):
         return
@@ -81,7 +85,7 @@ def _add(source: str, target: str) -> None:
         try:
             os.link(source, target, follow_symlinks=False)
         except OSError as error:
-            # Subvolumes and directories with quotas count as other file systems.
+            # Subvolumes and directories with quotas count as separate file systems.
             if error.errno not in (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.EOPNOTSUPP):
                 raise
         else:
@@ -103,7 +107,7 @@ def _add(source: str, target: str) -> None:
 
 def _copy_file(source: str, target: str) -> None:
     with open(os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as old, open(target, "xb") as new:
-        # Where the file system can share blocks, this takes neither time nor space.
+        # If the file system supports reflinks, this takes neither time nor space.
         with suppress(OSError):
             fcntl.ioctl(new, _FICLONE, old.fileno())
             return

@@ -1,4 +1,7 @@
-"""Fills the new copy of a restored volume, and loads a dump into its database after the swap."""
+"""Downloads a volume's data into a new copy during a stack restore.
+
+A database dump is loaded later, after the new copy has been swapped in for the old one.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 @dataclass(eq=False)
 class Tally:
-    """The progress and the results of one fetch."""
+    """The progress and results of fetching one volume."""
 
     fetched_bytes: int = 0
     until_s: float = 0.0
@@ -57,7 +60,7 @@ class Tally:
 
 
 class Fetcher:
-    """All methods raise VolumeError, StoreError and NoSuchPoint."""
+    """Fetches volumes and loads dumps for restores. All methods raise VolumeError, StoreError and NoSuchPoint."""
 
     def __init__(
         self,
@@ -78,14 +81,14 @@ class Fetcher:
         return find_volume_key(self._provider.state(), row.stack, volume.name)
 
     async def name_copy(self, row: Restore, volume: VolumeRestore) -> str:
-        """Return the copy of the last attempt if its download can be resumed, and otherwise a new name."""
+        """Return the name of the last attempt's copy if its download can be resumed, otherwise a new name."""
         found = await self._data.find_staged(volume.engine_name) if volume.engine_name else None
         if found is not None and await trio.to_thread.run_sync(is_resumable, Path(found.path)):
             return volume.engine_name
         return self._provider.new_name(self._find_key(row, volume), pooled=volume.pooled)
 
     async def fetch(self, row: Restore, volume: VolumeRestore, engine_name: str, tally: Tally) -> None:
-        """Create and fill the copy `engine_name`. For a dump it stays empty, and the dump is only checked."""
+        """Create and fill the copy `engine_name`. For a dump, the copy stays empty and the dump is only checked."""
         origin = volume.origin if volume.source == "snapshot" else ""
         try:
             async with self._data.staging(self._find_key(row, volume), engine_name, origin, is_resumable) as (
@@ -110,7 +113,7 @@ class Fetcher:
         if server is not None:
             replay, tally.warnings = await plan_replay(repository, point, entry)
         if replay is not None and server is not None:
-            # Without the image, the download would be in vain.
+            # Pull the image first, because the download would be useless without it.
             await self._workbench.ensure_image(server)
         if replay is not None and replay.chain.backup != point.id:
             _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
@@ -137,9 +140,11 @@ class Fetcher:
             tally.until_s = replay.chain.until_ms / 1000
 
     def _claim_space(self, copy: VolumeState, size_bytes: int, tally: Tally) -> None:
-        """Refuse data that would fill the disk under the running apps. Concurrent fetches count, too."""
+        """Reserve disk space, refusing data that would fill the disk of running apps. Concurrent fetches are
+        counted.
+        """
         pool = self._provider.pool
-        # A directory with a quota reports that quota instead of its disk.
+        # A directory with a quota reports that quota instead of its disk's size.
         disk = pool.measure() if pool is not None and is_pooled(copy.name) else disks.measure(Path(copy.path).parent)
         others = sum(max(0, size - each.fetched_bytes) for each, size in self._promised_bytes.items())
         if disks.Disk(disk.total, disk.free - others - size_bytes).room < 1:
@@ -167,7 +172,7 @@ class Fetcher:
         return repository, point, entry
 
     async def keep_excluded(self, row: Restore, volume: VolumeRestore) -> list[str]:
-        """Add the excluded files of the stopped stack's volume to the new copy. Returns warnings."""
+        """Copy the excluded files from the stopped stack's volume into the new copy, and return any warnings."""
         state, is_excluded = self._provider.state(), make_filter(*volume.keeps)
         present = find_volume(state, row.stack, volume.name)
         if present is None or is_excluded is None or not has_data(state, present):
@@ -186,7 +191,7 @@ class Fetcher:
         return any(task.status.state is TaskState.RUNNING for task in tasks)
 
     async def load(self, row: Restore, volume: VolumeRestore) -> list[str]:
-        """Load the dump, in place of whatever an interrupted load has left. Returns warnings."""
+        """Load the dump into the database, replacing anything that an interrupted load left. Return any warnings."""
         repository, point, entry = await self._find_entry(row, volume)
         key, stderr = self._find_key(row, volume), StderrTail()
         with self._dumps.reserve(key), disk_errors(volume.name):

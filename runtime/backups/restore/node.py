@@ -1,4 +1,7 @@
-"""Works on the volumes and host paths that restores have placed on this node. Downloads resume."""
+"""Runs this node's steps of stack restores: fetches volumes and host paths, loads dumps, and reports results.
+
+Failed steps are retried, and interrupted downloads resume.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +33,13 @@ from runtime.volumes.results import DumpFailed, VolumeBusy, VolumeError, VolumeU
 log = structlog.get_logger()
 
 MOST_FAILURES, MOST_FAILURES_WHEN_LOST = 3, 30
-"""Of a step whose error may pass. A restored cluster has nothing else to run on, so it tries for about half an hour."""
+"""The maximum attempts for a step with transient errors. A restored cluster has no other data to run on, so it retries
+for about half an hour.
+"""
 MOST_INTERRUPTIONS = 10
-"""A restore that keeps killing the daemon, as by its memory use, must end."""
+"""The number of extra attempts allowed for daemon restarts. A restore that keeps killing the daemon, for example by
+using too much memory, must end.
+"""
 _LONGEST_PAUSE_S = 60.0
 _SLOT_PATIENCE_S = 5.0
 _PROGRESS_S = 3.0
@@ -133,7 +140,8 @@ class NodeRestores:
                 if not _may_pass(error, failures + 1):
                     break
             except Exception as error:
-                # The stack may be stopped, and only the end of the restore starts it again.
+                # The stack may be stopped, and is started again only when the restore ends, so the error must be
+                # reported.
                 contain(f"restore {row.id}", error)
                 problem = f"unexpected error: {error!r}"
                 break

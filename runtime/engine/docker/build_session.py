@@ -1,13 +1,13 @@
-"""Serves the session of a build: the connection on which BuildKit calls its client by gRPC.
+"""Serve a BuildKit session: the connection on which BuildKit calls back to its client over gRPC.
 
-BuildKit gets the context, the secrets and the SSH agents through it. Before Docker 29.6, it also answers a registry's
-Bearer challenge only after it has asked a session for a login, even for public images.
+BuildKit fetches the build context, secrets and SSH agents through the session. Before Docker 29.6, it also handles a
+registry's Bearer challenge only after asking a session for credentials, even for public images.
 
-This session has no logins. BuildKit's cache is shared by all namespaces and does not record whose login got a layer, so
-private images are pulled through the engine before the build.
+This session provides no registry credentials. BuildKit's cache is shared by all namespaces and does not record whose
+credentials fetched a layer, so private images are pulled through the engine before the build.
 
-Docker's own client, buildx, is not used: Debian 12 has no package of it, and it would need the user's archive unpacked
-and the secrets as files on the node.
+Docker's own client, buildx, is not used: Debian 12 does not package it, and it would need the user's archive unpacked
+and the secrets stored as files on the node.
 
 Source: BuildKit, session/manager.go, session/grpc.go, and session/auth, filesync, secrets and sshforward.
 """
@@ -48,7 +48,7 @@ _READ_BYTES = 65536
 
 
 class SessionInputs(Struct, frozen=True, kw_only=True):
-    """What a session offers to its build.
+    """The files, secrets and SSH keys that a session provides to its build.
 
     Attributes:
         dockerfile: a tree with the Dockerfile, which need not be part of `context`.
@@ -96,12 +96,15 @@ class BuildSession:
             case "/moby.sshforward.v1.SSH/ForwardAgent", SessionInputs(ssh_keys=keys):
                 name = "".join(_list_values(metadata, b"buildkit.ssh.id")) or "default"
                 return Handler(on_message=partial(_forward_agent, SshAgent(keys.get(name, ()))))
-        # BuildKit takes this to mean that the client has no login, and no secret or agent for a step.
+        # BuildKit takes this to mean that the client has no credentials, and no secret or agent for a step.
         return Handler([Status(UNIMPLEMENTED, "not offered by Hivemind")])
 
 
 def _send_files(inputs: SessionInputs, metadata: Metadata) -> Handler:
-    """The patterns to exclude are not applied: the archive's sender has applied the ignore file."""
+    """Return a handler that sends the requested context or Dockerfile directory to BuildKit.
+
+    Exclude patterns are not applied, because the sender of the archive has already applied the ignore file.
+    """
     name = "".join(_list_values(metadata, b"dir-name"))
     files = {"context": inputs.context, "dockerfile": inputs.dockerfile}.get(name)
     if files is None:
@@ -136,7 +139,7 @@ def _forward_agent(agent: SshAgent, message: bytes) -> Replies:
 
 
 async def serve_session(stream: NetworkStream, session: BuildSession) -> str:
-    """Answer the engine's calls until the connection ends. Returns why it ended."""
+    """Serve the engine's gRPC calls until the connection ends, and return the reason why it ended."""
     data = b""
     try:
         while True:

@@ -1,4 +1,4 @@
-"""The log of a build, as people read it, from what BuildKit reports. Pure.
+"""Convert BuildKit's progress messages into a human-readable build log. Does no I/O.
 
 Source: BuildKit, api/services/control/control.proto, message StatusResponse. Docker sends these messages in base64.
 """
@@ -19,11 +19,11 @@ from runtime.engine.docker.step_cgroups import ending
 _VERTEX, _LOG = 1, 3
 _EXIT_CODE = re.compile(r"exit code: (\d+)$")
 LAST_LINES = 20
-"""How many lines of a failed step its error repeats."""
+"""How many of a failed step's last output lines are included in the error."""
 
 
 class _Step(Struct):
-    """A step of the build. `last`: the end of its output."""
+    """A step of the build. `last` holds its most recent output lines."""
 
     number: int
     name: str
@@ -33,7 +33,10 @@ class _Step(Struct):
 
 
 class BuildLog:
-    """Turns the documents of `POST /build` into lines: each step once, then its output with its number."""
+    """Converts the JSON stream of `POST /build` into log lines.
+
+    Each step is announced once, and its output lines are prefixed with the step's number.
+    """
 
     def __init__(self) -> None:
         self._steps: dict[str, _Step] = {}
@@ -41,7 +44,7 @@ class BuildLog:
         self._announced: list[str] = []
 
     def lines(self, document: dict[str, Any]) -> list[str]:
-        """The lines that `document` adds. Raises MessageInvalid."""
+        """Return the log lines for one JSON document of the stream. Raises MessageInvalid."""
         if document.get("id") == "moby.buildkit.trace":
             try:
                 message = base64.b64decode(document.get("aux") or "")
@@ -50,17 +53,17 @@ class BuildLog:
             return list(self._of_trace(message))
         if self._steps:
             return []  # the engine's own name for the image
-        # The builder before BuildKit, and Podman's.
+        # Output of Docker's legacy builder, or of Podman.
         text = document.get("stream") or document.get("status") or ""
         return [line for line in str(text).splitlines() if line.strip()]
 
     def take_new_steps(self) -> list[str]:
-        """The names of the steps that BuildKit has announced since the last call, whether they have begun or not."""
+        """Return the names of the steps that BuildKit announced since the last call, whether started or not."""
         names, self._announced = self._announced, []
         return names
 
     def failure(self, reason: str) -> str:
-        """`reason`, with the step that failed and the end of its output."""
+        """Return a failure message for `reason` that names the failed step and ends with its last output."""
         step = self._failed
         if step is None:
             return reason
@@ -79,7 +82,10 @@ class BuildLog:
         return self._steps.setdefault(digest, _Step(len(self._steps) + 1, "", deque(maxlen=LAST_LINES)))
 
     def _of_vertex(self, vertex: dict[int, Value]) -> Iterator[str]:
-        """Fields: 1 digest, 3 name, 4 cached, 5 started, 6 completed, 7 error."""
+        """Yield the log lines for a Vertex message, which reports the status of a step.
+
+        Fields: 1 digest, 3 name, 4 cached, 5 started, 6 completed, 7 error.
+        """
         step = self._step(get_text(vertex, 1))
         if (name := get_text(vertex, 3)) not in ("", step.name):
             step.name = name
@@ -95,7 +101,7 @@ class BuildLog:
             self._failed = step
 
     def _of_output(self, log: dict[int, Value]) -> Iterator[str]:
-        """Fields: 1 vertex, 4 msg."""
+        """Yield the log lines for a message with a step's output. Fields: 1 vertex, 4 msg."""
         step = self._step(get_text(log, 1))
         *lines, step.rest = (step.rest + get_text(log, 4)).split("\n")
         yield from self._put(step, lines)

@@ -1,4 +1,4 @@
-"""Builds images through Docker's API."""
+"""Build images through Docker's API."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ _SINCE_BUILDKIT = (1, 39)
 _SINCE_RESERVED_SPACE = (1, 48)
 
 Show = Callable[[str], Awaitable[None]]
-"""Takes a line of the log."""
+"""A callback that receives one line of the build log."""
 
 
 class BuildFailed(Exception):
-    """The image could not be built; the text names the step and has its last lines."""
+    """The image build failed. The message names the failed step and includes its last output lines."""
 
 
 class DockerBuilds(DockerPushes):
-    """The builder of a Docker engine."""
+    """Builds images on a Docker engine."""
 
     @property
     def has_buildkit(self) -> bool:
@@ -58,16 +58,16 @@ class DockerBuilds(DockerPushes):
         inputs: SessionInputs | None = None,
         local_only: bool = False,
     ) -> ImageRef:
-        """Build `context`, a tar archive, as the image `name`. Cancelling the call cancels the build.
+        """Build the image `name` from `context`, a tar archive. Cancelling the call cancels the build.
 
-        `inputs` replace the archive if the engine takes a session. They are preferred, because BuildKit keeps two
-        copies of each uploaded archive in its cache. Without `context`, they are required.
+        If the engine accepts a BuildKit session, `inputs` is used instead of the archive. This is preferred, because
+        BuildKit keeps two copies of each uploaded archive in its cache. `inputs` is required if `context` is None.
 
-        BuildKit ignores the limits: see `step_cgroups`. `check_step` gets the name of each of its steps before the
-        output, and may end the build by raising BuildFailed. `local_only`: see `BuildSession`.
+        BuildKit ignores `limits`: see `step_cgroups`. `check_step` is called with the name of each BuildKit step before
+        that step's output, and may abort the build by raising BuildFailed. For `local_only`, see `BuildSession`.
 
         Raises:
-            BuildFailed: a step failed, or the Dockerfile is wrong.
+            BuildFailed: a step failed, or the Dockerfile is invalid.
             EngineError: the engine failed.
         """
         with translated({}):
@@ -122,7 +122,7 @@ class DockerBuilds(DockerPushes):
 
     @asynccontextmanager
     async def _hold_session(self, session: BuildSession, show: Show) -> AsyncIterator[str | None]:
-        """Serve `session` during the block. Yields its id; None if the engine takes no session."""
+        """Serve `session` while the context is open. Yields its id, or None if the engine accepts no session."""
         session_id, opened = secrets.token_hex(12), None
         try:
             if self.has_buildkit:
@@ -152,9 +152,9 @@ class DockerBuilds(DockerPushes):
             await answer.aclose()
 
     async def free_cache(self, keep_bytes: int = 0) -> None:
-        """Shrink the cache of builds to `keep_bytes`, the least recently used first. Raises EngineError.
+        """Prune the build cache down to `keep_bytes`, least recently used first. Raises EngineError.
 
-        Layers that belong to images neither count nor go.
+        Layers that belong to images are neither counted nor removed.
         """
         if self.has_buildkit:
             name = "reserved-space" if self._docker.api >= _SINCE_RESERVED_SPACE else "keep-storage"
@@ -162,7 +162,7 @@ class DockerBuilds(DockerPushes):
                 await self._docker.images.prune_builds(**{name: keep_bytes or None})
 
     async def image(self, name: str) -> ImageRef:
-        """An image on the engine. Raises ImageNotFound."""
+        """Inspect an image on the engine. Raises ImageNotFound."""
         with translated({404: ImageNotFound}):
             return image_ref(await self._docker.images.inspect(name))
 

@@ -1,4 +1,4 @@
-"""Volumes that stay between the runs of pipelines."""
+"""Docker volumes that persist as caches between runs of CI pipelines."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from runtime.engine.docker.errors import translated
 from runtime.engine.docker_api import Docker
 
 CACHE_LABEL = "hivemind.pipeline-cache"
-"""On these volumes; its value is the node."""
+"""The label on cache volumes. Its value is the node id."""
 
 
 class DockerCaches:
-    """The caches of one node's pipelines on its engine. The engine creates their volumes with the containers."""
+    """Manages one node's pipeline cache volumes. The engine creates a volume when a container first mounts it."""
 
     def __init__(self, docker: Docker) -> None:
         self._docker = docker
 
     @staticmethod
     def mounts(node_id: str, volumes: Mapping[str, str]) -> list[dict[str, Any]]:
-        """Mounts for a container. `volumes` are names by path."""
+        """Return Docker mount specs for `volumes`, which maps container paths to volume names."""
         options = {"Labels": {CACHE_LABEL: node_id}}
         return [
             {"Type": "volume", "Source": name, "Target": path, "VolumeOptions": options}
@@ -28,7 +28,7 @@ class DockerCaches:
         ]
 
     async def delete(self, node_id: str, *, only: Collection[str] | None = None, but: Collection[str] = ()) -> None:
-        """Delete the node's volumes with their data: those in `only`, by default all, except for those in `but`.
+        """Delete the node's cache volumes and their data: those in `only` (default: all), except those in `but`.
 
         Raises EngineError, also if a container still uses one.
         """

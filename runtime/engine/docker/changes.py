@@ -1,4 +1,4 @@
-"""Reads the list of a container's changed files, with bounded memory."""
+"""List the files in which a container differs from its image (`docker diff`), with bounded memory."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.errors import EngineError
 
 MAX_BYTES = 4 << 20
-"""About 50,000 paths."""
+"""The maximum response size to read, enough for about 50,000 paths."""
 _ADDED, _DELETED = 1, 2
 
 

@@ -1,4 +1,7 @@
-"""The files of a build context, read from its tar archive. It is never unpacked, so no link leads out of it."""
+"""An index of the files in a Docker build context, read directly from its tar archive.
+
+The archive is never unpacked, so no symbolic link can lead out of it.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from msgspec import Struct, field
 
 PIECE_BYTES = 256 * 1024
 _LATEST_S = 2**33
-"""Later times do not fit into 63 bits as nanoseconds."""
+"""The upper bound for modification times. Later times do not fit into 63 bits as nanoseconds."""
 _MAX_LOOKUPS = 100_000
 _MAX_DEPTH = 2048
 """Half of PATH_MAX."""
@@ -25,12 +28,12 @@ class IrregularArchive(Exception):
 
 
 class Entry(Struct, kw_only=True):
-    """A file, directory, symbolic link or FIFO.
+    """A file, directory, symbolic link or FIFO in a build context.
 
     Attributes:
-        kind: a type of `tarfile`.
-        content: the data, or its position as a file descriptor and an offset.
-        children: of a directory, by name.
+        kind: a member type constant of `tarfile`.
+        content: the data itself, or its location as a file descriptor and an offset.
+        children: a directory's entries, by name.
     """
 
     kind: bytes
@@ -42,7 +45,7 @@ class Entry(Struct, kw_only=True):
     children: dict[str, Entry] = field(default_factory=dict)
 
     def read(self) -> Iterator[bytes]:
-        """Yield the content in pieces. Blocks, and raises OSError."""
+        """Yield the content in chunks. Blocks, and raises OSError."""
         for start in range(0, self.size, PIECE_BYTES):
             length = min(PIECE_BYTES, self.size - start)
             if isinstance(self.content, bytes):
@@ -52,7 +55,7 @@ class Entry(Struct, kw_only=True):
 
 
 class ContextFiles:
-    """A tree of entries. Paths are relative, with slashes."""
+    """The file tree of a build context. Paths are relative and separated by slashes."""
 
     def __init__(self) -> None:
         self._root = Entry(kind=tarfile.DIRTYPE)
@@ -80,9 +83,10 @@ class ContextFiles:
         return files
 
     def select(self, patterns: Iterable[str]) -> ContextFiles:
-        """Return the paths that match, with their contents and parents, and the targets of the links on their way.
+        """Return the subtree of the paths that match `patterns`.
 
-        The result may have more than BuildKit's own client would send, but never less.
+        It includes their contents, their parent directories, and the targets of any symbolic links along those paths.
+        The result may include more than BuildKit's own client would send, but never less.
         """
         chosen, seen = ContextFiles(), set[tuple[tuple[str, ...], tuple[str, ...]]]()
         waiting: list[tuple[Entry, tuple[str, ...], tuple[str, ...]]]
@@ -105,7 +109,7 @@ class ContextFiles:
         return chosen
 
     def list_paths(self) -> Iterator[tuple[bytes, Entry]]:
-        """Yield all paths, each directory before its contents, and names in the order of their bytes."""
+        """Yield all paths with their entries, each directory before its contents, and names sorted bytewise."""
         waiting = [(b"", self._root)]
         while waiting:
             path, entry = waiting.pop()
@@ -148,7 +152,10 @@ def _split(path: str) -> tuple[str, ...]:
 
 
 def _match(folder: Entry, pattern: str) -> list[str]:
-    """Return the names that `pattern` may mean. Go reads classes and escapes differently, so those match all."""
+    """Return the names in `folder` that may match the glob `pattern`.
+
+    Go interprets character classes and escapes differently, so a pattern with those matches every name.
+    """
     if "[" in pattern or "\\" in pattern:
         return list(folder.children)
     if "*" in pattern or "?" in pattern:
@@ -157,7 +164,7 @@ def _match(folder: Entry, pattern: str) -> list[str]:
 
 
 def _make_entry(member: tarfile.TarInfo, descriptor: int) -> Entry | None:
-    """Return None for the types that are left to the engine."""
+    """Convert a tar member to an `Entry`, or return None for a type that only the engine can unpack."""
     kind = tarfile.REGTYPE if member.isreg() else member.type
     if member.issparse() or kind not in (tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.FIFOTYPE):
         return None

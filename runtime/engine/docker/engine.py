@@ -1,4 +1,4 @@
-"""Implements the engine interface with Docker's API."""
+"""The implementation of the `Engine` interface for Docker and Podman, using Docker's HTTP API."""
 
 from __future__ import annotations
 
@@ -99,10 +99,10 @@ _RATE_S = 1.0
 
 
 class DockerEngine:
-    """An `Engine` that uses, and finally closes, a Docker client.
+    """An `Engine` backed by a Docker client, which it owns and closes.
 
-    `address` is this machine's, at which containers with the network of the engine's machine are reached. With
-    `reserve`, all containers are limited together.
+    `address` is this machine's address, at which containers that use the host network are reached. If `reserve` is
+    given, it caps the combined resources of all containers.
     """
 
     def __init__(self, docker: Docker, *, address: str = "127.0.0.1", reserve: Reserve | None = None) -> None:
@@ -111,7 +111,7 @@ class DockerEngine:
         self._log_driver: str | None = None
         self._data_root = ""
         self._images = EngineImages(docker)
-        # An engine at another address is on another machine. Containers are connected to by IPv4 only.
+        # An engine with a host name in its address is on another machine. Connections to containers use only IPv4.
         self._engine_address = urlsplit(docker.docker_host).hostname or ("127.0.0.1" if ":" in address else address)
         self._podman_started_s: float | None = None
         self._sees_processes = False
@@ -253,11 +253,13 @@ class DockerEngine:
             raise InvalidSpec("the container engine cannot change restart policies")
 
     async def _mark_interrupted(self, states: Sequence[ContainerState]) -> Sequence[ContainerState]:
-        """Sets `interrupted` in states that were read before this call. Raises EngineError.
+        """Return `states` with `interrupted` set for containers that exited before the engine's latest start.
 
-        An engine that shuts down stops its containers first, and still answers on its old connections that they exited.
-        A ping then fails or, where systemd keeps the socket open, waits for the next engine. So only a start time that
-        is read after the ping tells such an exit from the container's own.
+        The states must have been read before this call. Raises EngineError.
+
+        An engine that shuts down first stops its containers, and still reports on existing connections that they
+        exited. A ping then fails or, if systemd keeps the socket open, waits for the next engine. So only a start time
+        read after the ping distinguishes such an exit from a container that exited by itself.
         """
         if all(state.finished_at_s is None for state in states):
             return states
@@ -318,7 +320,7 @@ class DockerEngine:
     async def events(self, labels: Mapping[str, str]) -> AsyncIterator[AsyncIterator[EngineEvent]]:
         filters = {"type": ["container"], "label": _label_filter(labels)}
         with translated({}):
-            # The engine answers before it has subscribed this client. `since`, a time of the engine's own clock, makes
+            # The engine responds before it has subscribed this client. `since`, a time on the engine's own clock, makes
             # it send the events in between.
             info = await self._docker.system.info()
             # After a restart, the engine may have another log driver.
@@ -327,13 +329,14 @@ class DockerEngine:
             await self._placer.follow(info)
             since = f"{now_s:.6f}"
             if self._docker.is_podman:
-                # Podman dates its default network anew whenever any network changes, so a later reading may be wrong.
+                # Podman resets its default network's creation time whenever any network changes, so a later reading may
+                # be wrong.
                 self._podman_started_s = await self._fetch_start_time()
             async with self._docker.events.subscribe(since=since, filters=filters) as subscriber:
                 yield _EventIterator(subscriber)
 
     async def _fetch_start_time(self) -> float | None:
-        """The engine's latest start in Unix seconds; None if unknown.
+        """Return the engine's latest start time in Unix seconds, or None if unknown.
 
         It is the creation time of the default bridge network. The engine recreates that network at each start,
         after it has stopped the containers that had kept running.
@@ -368,7 +371,7 @@ class DockerEngine:
         return LogFiles(json_files(Path(self._data_root) / "containers" / engine_id), "json")
 
     async def _time_s(self) -> float:
-        """The time of the engine's clock, in Unix seconds."""
+        """Return the engine's current time in Unix seconds."""
         with translated({}):
             return system_time_s(await self._docker.system.info())
 
@@ -376,7 +379,7 @@ class DockerEngine:
         stats = await self._sample_rates(engine_id)
         if stats.memory_bytes or (pid := (await self.inspect(engine_id)).pid) is None or not self._sees_processes:
             return stats
-        # Without the kernel's memory controller, the engine has no figure.
+        # Without the kernel's memory controller, the engine reports no memory usage.
         used = await anyio.to_thread.run_sync(process_trees.usage, {engine_id: pid})
         return replace(stats, memory_bytes=used[engine_id][1]) if engine_id in used else stats
 
@@ -515,7 +518,7 @@ class DockerEngine:
 
 
 async def _check_paths(mounts: Iterable[Mount]) -> None:
-    """Raises PathNotFound. Docker refuses paths that do not exist, and Podman creates them."""
+    """Raise PathNotFound if a bind mount's source is missing. Docker rejects such paths, but Podman creates them."""
     for mount in mounts:
         if mount.kind == "bind" and not await anyio.Path(mount.source).exists():
             raise PathNotFound(mount.source)
@@ -530,7 +533,7 @@ def _label_filter(labels: Mapping[str, str]) -> Sequence[str]:
 
 
 class _Data(AsyncIterator[bytes]):
-    """The bytes of a streamed archive."""
+    """An iterator over the chunks of a streamed archive."""
 
     def __init__(self, messages: AnswerStream[Message]) -> None:
         self._messages = messages

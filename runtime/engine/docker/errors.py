@@ -1,4 +1,4 @@
-"""Maps the errors of the Docker client to those of `runtime.engine.errors`, by their status."""
+"""Translate Docker client errors into those of `runtime.engine.errors`, by HTTP status and message."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from runtime.engine.errors import (
 )
 
 _UNMOUNTABLE = re.compile(r"failed to mount local volume: .*: no such device$")
-"""ENODEV of mount(2). The engine answers with status 500, but a retry cannot succeed."""
+"""ENODEV of mount(2). The engine responds with status 500, but a retry cannot succeed."""
 
 _WITHOUT_CONTAINERD = re.compile(r"containerd\.sock.*: unavailable$")
-"""Docker answers, but cannot start any container until its containerd is back."""
+"""Docker responds, but cannot start any container until its containerd is back."""
 
 _REFUSED = re.compile(r"volume options size .* not supported|extraction point is not a directory")
-"""Podman and Docker answer with status 500, but a retry cannot succeed."""
+"""Podman and Docker respond with status 500, but a retry cannot succeed."""
 _NO_PATH = re.compile(r"bind source path does not exist: (\S.*)$")
 _SOCKET = re.compile(r"(?:read|write) (?:udp|tcp) \S+->\S+: (?:(?:read|write): )?")
 
@@ -47,7 +47,7 @@ VOLUME_ERRORS: Errors = {404: VolumeNotFound, 409: VolumeInUse}
 
 
 def without_socket(message: str) -> str:
-    """`message` without the port of a connection that failed. With it, each attempt would have another reason."""
+    """Strip a failed connection's socket addresses from `message`, so that every retry reports the same reason."""
     return _SOCKET.sub("", message)
 
 

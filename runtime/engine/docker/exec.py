@@ -1,4 +1,4 @@
-"""The streams and the exit code of a command in a container."""
+"""The input and output streams and the exit code of a `docker exec` command."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _EXIT_INTERVAL_S = 0.02
 
 
 async def is_running(exec_: Exec) -> bool:
-    """Whether the command runs, or the engine is about to start it. Raises DockerError."""
+    """Return whether the command is running or about to be started by the engine. Raises DockerError."""
     return decoded(ExecState, await exec_.inspect()).running
 
 
@@ -26,7 +26,7 @@ async def _exit_code(exec_: Exec) -> int | None:
 
 
 async def exit_code_after_eof(exec_: Exec) -> int | None:
-    """The exit code of a command whose output has ended; None if the engine does not have it within 2 s."""
+    """Return the exit code of a command whose output has ended, or None if the engine reports none within 2 s."""
     # The engine ends the output a moment before it records the exit code, and sends no event then.
     for _ in range(_EXIT_POLLS):
         if (exit_code := await _exit_code(exec_)) is not None:
@@ -36,7 +36,10 @@ async def exit_code_after_eof(exec_: Exec) -> int | None:
 
 
 class DockerExecStream:
-    """An `ExecStream` on an upgraded connection. `has_exited`: whether `exit_code` has returned a code."""
+    """An `ExecStream` over an upgraded HTTP connection to Docker.
+
+    `has_exited` is true once `exit_code` has returned a code.
+    """
 
     def __init__(self, exec_: Exec, stream: Stream, *, tty: bool) -> None:
         self._exec = exec_
@@ -51,7 +54,7 @@ class DockerExecStream:
 
     async def send_eof(self) -> None:
         with translated({}):
-            # The engine ends also the output when it can no longer read from the client of a tty.
+            # With a tty, the engine also closes the output when the client closes its input.
             await (self._stream.write_in(_END_OF_FILE) if self._tty else self._stream.write_eof())
 
     async def receive(self) -> tuple[LogStreamName, bytes]:

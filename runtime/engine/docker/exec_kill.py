@@ -1,4 +1,4 @@
-"""Kills a command in a container, which Docker's API can start but not kill.
+"""Kill a `docker exec` command, which Docker's API can start but not kill.
 
 A second command finds the processes of the first by an environment variable that they inherit, and kills them. This
 works even if the engine is on another machine. The container needs `/bin/sh`, `cat`, `tr` and `sleep`.
@@ -55,13 +55,15 @@ for round in 1 2 3 4; do
   done
 done 2>/dev/null
 """
-"""Kills processes without children, so that their parents reap them and get a second to end.
+"""A script that kills the command's leaf processes first, so that their parents reap them and get a second to exit.
 
-Orphans go to the container's first process. If that is PostgreSQL, it takes a killed one for a crash of its own, and
-ends all sessions. The processes stop first, so that none takes the end of another for the end of its input.
+Orphans would be reparented to the container's first process. If that is PostgreSQL, it treats a killed child as a crash
+of its own and ends all sessions. The processes are stopped before they are killed, so that none mistakes another's
+death for the end of its input.
 
-A shell in a loop starts a new child at once. So from the third round on, parents that catch SIGINT (the bit of value 2
-in the masks) get it, and the children that it kills do too: as after Ctrl-C, a shell reaps its child, and then ends.
+A shell in a loop starts a new child at once. So from the third round on, SIGINT is sent to parents that catch it (the
+bit of value 2 in the signal masks) and to the children that it would kill. As after Ctrl-C, the shell then reaps its
+child and exits.
 """
 _KILL_REST = """
 again=yes
@@ -73,13 +75,14 @@ while [ $again ]; do
 done 2>/dev/null
 """
 SCRIPT = _KILL_CHILDREN + _KILL_REST
-"""Kills the processes whose environment has `$0`."""
+"""A script that kills all processes whose environment contains `$0`."""
 
 
 async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> None:
-    """Kill all processes of `command` in `container`, whose variable MARK is `mark`. A failure is logged, not raised.
+    """Kill all processes of `command` in `container`, identified by the value `mark` in the variable `MARK`.
 
-    A busy engine may still be starting the command, so this is repeated until the command has ended.
+    A busy engine may still be starting the command, so the kill is repeated until the command has ended. A failure is
+    logged, not raised.
     """
     problem = ""
     try:
@@ -96,7 +99,7 @@ async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> N
 
 
 async def _kill(container: DockerContainer, mark: str) -> str:
-    """Returns why it failed; "" if it did not. Raises DockerError."""
+    """Run the kill script once. Returns an error message, or "" on success. Raises DockerError."""
     killer, output = await container.exec(["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]), ""
     async with killer.start() as stream:
         while (message := await stream.read_out()) is not None:

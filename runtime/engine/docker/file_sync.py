@@ -1,4 +1,6 @@
-"""Sends BuildKit the files of a context that it asks for. It keeps one copy, and fetches only what has changed.
+"""Send the files of a build context to BuildKit, using its DiffCopy file sync protocol.
+
+BuildKit keeps one copy of the context, and requests only the files that have changed.
 
 Source: tonistiigi/fsutil, receive.go and types/*.proto; Go, io/fs.FileMode.
 """
@@ -19,7 +21,7 @@ _SPECIAL_BITS = {stat.S_ISUID: 1 << 23, stat.S_ISGID: 1 << 22, stat.S_ISVTX: 1 <
 
 
 class FileSync:
-    """One call of DiffCopy. The fields of its packets are: 1 type, 2 stat, 3 index of the entry, 4 data."""
+    """Serves one DiffCopy call. The fields of its packets are: 1 type, 2 stat, 3 index of the entry, 4 data."""
 
     def __init__(self, files: ContextFiles) -> None:
         self._files = files
@@ -46,7 +48,10 @@ class FileSync:
 
 
 def _encode_stat(path: bytes, entry: Entry) -> bytes:
-    """Fields: 1 path, 2 mode, 5 size, 6 modTime, 7 linkname. As with Docker, all files belong to root."""
+    """Encode an entry's metadata as a protobuf stat message. As with Docker, all files belong to root.
+
+    Fields: 1 path, 2 mode, 5 size, 6 modTime, 7 linkname.
+    """
     special = sum(bit for unix_bit, bit in _SPECIAL_BITS.items() if entry.mode & unix_bit)
     mode, link = _KINDS[entry.kind] | special | entry.mode & 0o777, encode_path(entry.link)
     return encode_message({1: path, 2: mode, 5: entry.size or len(link), 6: entry.modified_ns, 7: link})

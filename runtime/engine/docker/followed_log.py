@@ -1,8 +1,12 @@
-"""Follows a container's log without gaps. Docker silently skips lines for a slow reader; this module recovers them.
+"""Follow a container's log without gaps, recovering the lines that Docker skips for a slow reader.
 
-Docker follows one log file at a time. If several files are rotated while Docker waits for its reader, it continues with
-the newest, and skips those in between. Docker 20.10 also sometimes reads a new file twice, or starts to read a new file
-only after that is rotated too. Source: moby, daemon/logger/loggerutils/follow.go.
+Docker follows one log file at a time. If several files are rotated while Docker waits for its reader, it silently
+continues with the newest and skips those in between. Docker 20.10 also sometimes reads a new file twice, or starts to
+read a new file only after that file is rotated too.
+
+This module drops repeated lines, and rereads the log across any suspicious pause between two lines' timestamps.
+
+Source: moby, daemon/logger/loggerutils/follow.go.
 """
 
 from __future__ import annotations
@@ -24,19 +28,21 @@ from runtime.engine.errors import EngineError
 from runtime.engine.log_notices import missing_time
 
 GAP_S = 0.25
-"""Only pauses this long are checked for missing lines. It takes longer to fill a log file of 10 MiB."""
+"""The shortest pause between timestamps that is checked for missing lines. Filling a 10 MiB log file takes longer."""
 REMEMBERED_LINES = 400_000
-"""Lines whose times are remembered, to recognize repeated ones. More than a log file of 10 MiB can hold: each line
-takes 60 bytes beside its text."""
+"""How many lines' timestamps are remembered to detect repeats.
+
+This is more than a 10 MiB log file can hold, since each line takes 60 bytes in addition to its text.
+"""
 CHECKED_BYTES = 1024 * 1024
 """After reading this much since the last check, every pause is checked, even if the reader kept up: Docker may have
 switched files."""
 _DISORDER_S = 0.001
 """How far the times of stdout and stderr may be out of order: two threads write them."""
 _NEAR_LINES = 1000
-"""The most lines that are written within `_DISORDER_S`."""
+"""The maximum number of lines assumed to be written within `_DISORDER_S`."""
 _EQUAL_S = 1e-6
-"""How far a line's time as a float may be from the engine's nanoseconds. Each reading gives the same float."""
+"""The maximum rounding error of a float timestamp against the engine's nanoseconds. Rereading gives the same float."""
 
 
 class _Repeats:
@@ -48,7 +54,7 @@ class _Repeats:
         self._repeating = False
 
     def without(self, lines: LogLines) -> LogLines:
-        """Those of `lines` that are new."""
+        """Return `lines` without the lines that were already seen."""
         times = [line.timestamp_s for line in lines]
         newest_s = -math.inf if self._newest is None else self._newest.timestamp_s
         if newest_s < times[0] and all(before <= after for before, after in pairwise(times)):
@@ -80,10 +86,11 @@ class _Repeats:
 
 
 class FollowedLog(AsyncIterator[LogLines]):
-    """The lines of `live`, and between them those that the engine skipped, or a notice if those are gone.
+    """An iterator over the live log stream `live` that fills in the lines the engine skipped.
 
-    Lines may be missing between two lines if the later one had already been written when the earlier one was read,
-    after `CHECKED_BYTES` without a check, and at the end of the log.
+    If the skipped lines have been rotated away, a notice is inserted instead. It checks for missing lines in three
+    cases: between two lines if the later line had already been written when the earlier line was read, after
+    `CHECKED_BYTES` without a check, and at the end of the log.
 
     Args:
         between: reads the log between two times, in Unix seconds of the engine's clock.
@@ -133,7 +140,7 @@ class FollowedLog(AsyncIterator[LogLines]):
                 return lines
 
     async def _next(self) -> LogLines:
-        """The next new lines of `live`; empty at its end, if `_missed` is still to be read."""
+        """Return the next batch of new lines from `live`, or an empty batch at its end if `_missed` is still unread."""
         if self._held:
             held, self._held = self._held, []
             self._last_s, self._read_s = held[0].timestamp_s, self._now_s()
@@ -157,7 +164,7 @@ class FollowedLog(AsyncIterator[LogLines]):
         return _MissedLines(self._between(last_s - _EQUAL_S, next_s + _EQUAL_S), last_s, next_s)
 
     async def _find_gap(self, lines: LogLines) -> int | None:
-        """The index of the first line before which lines may be missing; None if there is none."""
+        """Return the index of the first line before which lines may be missing, or None."""
         if not lines:
             return None
         if self._last_s is None:
@@ -174,9 +181,10 @@ class FollowedLog(AsyncIterator[LogLines]):
         return None
 
     async def _existed_at(self, written_s: float, read_s: float) -> bool:
-        """Whether a line written at `written_s`, by the engine's clock, existed at `read_s`, by ours.
+        """Return whether a line written at `written_s` (engine's clock) already existed at `read_s` (local clock).
 
-        False for lines older than this request: the engine reads those from files that it has open, and skips none.
+        Returns False for lines older than this request: the engine reads those from files that it has open, and skips
+        none.
         """
         if not self._written_between(written_s, read_s):
             return False
@@ -227,7 +235,7 @@ async def open_log(
 
 
 class _MissedLines(AsyncIterator[LogLines]):
-    """The lines between two times, without those at the two times."""
+    """An iterator over the reread log lines strictly between two timestamps, with a notice for any that are lost."""
 
     def __init__(self, lines: AsyncIterator[LogLines], last_s: float, next_s: float) -> None:
         self._lines = lines

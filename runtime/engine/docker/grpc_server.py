@@ -1,4 +1,4 @@
-"""The server's end of a gRPC connection, without I/O.
+"""A minimal sans-I/O gRPC server for one connection, used to serve BuildKit sessions.
 
 Source: gRPC, "gRPC over HTTP2".
 """
@@ -23,14 +23,14 @@ _BATCH_BYTES = 1 << 20
 
 
 class Status(Struct, frozen=True):
-    """Ends a call."""
+    """The gRPC status that ends a call."""
 
     code: int
     message: str = ""
 
 
 Replies = Iterable[bytes | Status]
-"""Messages. They are read only as fast as the client takes them."""
+"""A handler's reply messages. They are consumed lazily, only as fast as the client accepts them."""
 Metadata = Sequence[tuple[bytes, bytes]]
 
 
@@ -67,7 +67,10 @@ class _Call(Struct):
 
 
 class GrpcServer:
-    """`accept` gets the method and the metadata of each call."""
+    """The server side of one gRPC connection.
+
+    `accept` is called with the method and metadata of each call, and returns its `Handler`.
+    """
 
     def __init__(self, accept: Callable[[bytes, Metadata], Handler]) -> None:
         self._accept = accept
@@ -77,9 +80,10 @@ class GrpcServer:
         self._http.initiate_connection()
 
     def handle(self, data: bytes) -> bytes:
-        """Take bytes from the client, and return those to send. While there are any, more may follow without input.
+        """Process bytes from the client, and return the bytes to send back.
 
-        Raises h2's ProtocolError, and the errors of the handlers.
+        As long as the result is not empty, another call may return more even without new input. Raises h2's
+        ProtocolError, and any errors of the handlers.
         """
         for event in self._http.receive_data(data):
             self._dispatch(event)

@@ -1,7 +1,8 @@
-"""Builds the image of the containers that hold a replica's network, without a registry. Pure.
+"""Generate, without a registry, the image of the pause containers that hold a replica's network namespace.
 
-Its only file is a program of less than 200 bytes that waits for ever. It is written here as machine code, because a
-package for every architecture cannot ship one program, and a compiler is not always at hand.
+The image's only file is a program of less than 200 bytes that sleeps forever. It is written here as machine code,
+because an architecture-independent package cannot ship a single binary, and a compiler is not always available. This
+module does no I/O.
 
 Sources: the ELF specification (gABI 4.1); the Linux system call tables; the Docker image specification 1.2, which
 `docker load` and Podman read.
@@ -36,12 +37,12 @@ _PROGRAMS = {
 
 
 def has_program(machine: str) -> bool:
-    """Whether there is an image for an engine of this architecture."""
+    """Return whether the pause image can be generated for this architecture."""
     return architecture(machine) in _PROGRAMS
 
 
 def program(machine: str) -> bytes:
-    """A static ELF program that waits until it is killed. InvalidSpec for an unknown architecture."""
+    """Return a static ELF program that sleeps until killed. Raises InvalidSpec for an unknown architecture."""
     if machine not in _PROGRAMS:
         known = " or ".join(sorted(_PROGRAMS))
         raise InvalidSpec(
@@ -59,7 +60,7 @@ def program(machine: str) -> bytes:
 
 
 def holder_archive(machine: str) -> bytes:
-    """The image as an archive for `docker load`. `machine` is the engine's architecture, as it names it."""
+    """Return the pause image as an archive for `docker load`. `machine` is the architecture that the engine reports."""
     name = architecture(machine)
     layer = _tar({_PATH: program(name)})
     config = msgspec.json.encode(

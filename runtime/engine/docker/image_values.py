@@ -1,4 +1,4 @@
-"""Converts between the image types of `runtime.engine.base` and the documents of Docker's API. Pure.
+"""Convert Docker API responses into the image types of `runtime.engine.base`. Does no I/O.
 
 Source: Engine API, ImageInspect, ImageCreate, DistributionInspect.
 """
@@ -33,7 +33,7 @@ _SHELL = ("/bin/sh", "-c")
 
 
 def image_ref(document: Mapping[str, Any]) -> ImageRef:
-    """From GET /images/{name}/json."""
+    """Convert a response of GET /images/{name}/json to an `ImageRef`."""
     image = decoded(Image, document)
     digests = image.repo_digests or []
     config = image.config or ImageConfig()
@@ -52,7 +52,7 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
 
 
 def _image_check(config: ImageConfig) -> ImageCheck | None:
-    """The image's health check, with the defaults of the Dockerfile reference; None if it has none."""
+    """Return the image's health check, with the Dockerfile reference's defaults applied, or None if it has none."""
     check = config.healthcheck or Healthcheck()
     match check.test or []:
         case ["CMD", *command] if command:
@@ -71,7 +71,7 @@ def _image_check(config: ImageConfig) -> ImageCheck | None:
 
 
 def image_found(document: Mapping[str, Any]) -> ImageFound:
-    """An image in its registry, from GET /distribution/{name}/json."""
+    """Convert a registry lookup, the response of GET /distribution/{name}/json, to an `ImageFound`."""
     image = decoded(Distribution, document)
     # Attestations are listed beside the images, with an unknown platform.
     architectures = {platform.architecture for platform in image.platforms or [] if platform.os == "linux"}
@@ -79,7 +79,7 @@ def image_found(document: Mapping[str, Any]) -> ImageFound:
 
 
 def stored_image(document: Mapping[str, Any], containers: Mapping[str, int]) -> StoredImage:
-    """From an entry of GET /images/json. `containers`: their number by image id."""
+    """Convert an entry of GET /images/json to a `StoredImage`. `containers` counts containers by image id."""
     image = decoded(ImageSummary, document)
     return StoredImage(
         image_id=image.id,
@@ -92,11 +92,11 @@ def stored_image(document: Mapping[str, Any], containers: Mapping[str, int]) -> 
 
 
 def image_layers(document: Mapping[str, Any], history: Iterable[Mapping[str, Any]]) -> tuple[ImageLayer, ...]:
-    """From GET /images/{name}/json and /images/{name}/history, which has the newest step first.
+    """Return an image's layers, from GET /images/{name}/json and /images/{name}/history (newest step first).
 
-    Only the document has the digests of the layers, and only the history has their sizes, among steps without a layer.
-    Steps of size 0 are left out. So the nth step made the nth layer or a later one: images that share the layer of a
-    step also share the nth.
+    Only the first response has the layers' digests. Only the history has their sizes, mixed with steps that made no
+    layer. Steps of size 0 are omitted, so the nth remaining step made the nth layer or a later one. Pairing it with the
+    nth digest is safe, because images that share a step's layer also share the nth layer.
     """
     steps = [decoded(ImageStep, each) for each in history][::-1]
     digests = decoded(Image, document).root_fs.layers or []
@@ -123,7 +123,7 @@ class PresentImage(Struct, frozen=True):
 def present_image(
     name: str, document: Mapping[str, Any], *, api: tuple[int, int] = (1, 41), podman: bool = False
 ) -> PresentImage:
-    """From GET /images/{name}/json in version `api` of the API."""
+    """Convert a response of GET /images/{name}/json, in API version `api`, to a `PresentImage`."""
     image = decoded(Image, document)
     image_repository = repository(name)
     references = (reference.partition("@") for reference in image.repo_digests or [])
@@ -142,24 +142,27 @@ def present_image(
 
 
 def image_tag(image: str) -> str | None:
-    """The tag for a pull: `latest` if the name has neither tag nor digest. Without one, all tags would be pulled."""
+    """Return the tag to add to a pull: `latest` if the name has neither tag nor digest, otherwise None.
+
+    Without a tag, Docker would pull all tags.
+    """
     has_tag = "@" in image or ":" in image.rpartition("/")[2]
     return None if has_tag else "latest"
 
 
 def list_loaded_ids(document: Mapping[str, Any]) -> list[str]:
-    """From a document of POST /images/load."""
+    """Return the image ids that a message in the response of POST /images/load reports as loaded."""
     return _LOADED_ID.findall(decoded(LoadStep, document).stream)
 
 
 class PullMeter:
-    """Sums the progress of an image's layers, from the documents of POST /images/create."""
+    """Sums the download progress of an image's layers, from the progress messages of POST /images/create."""
 
     def __init__(self) -> None:
         self._layers: dict[str, tuple[int, int]] = {}
 
     def add(self, document: Mapping[str, Any]) -> PullProgress:
-        """Apply a document, and return the progress so far."""
+        """Process one progress message, and return the total progress so far."""
         step = decoded(PullStep, document)
         progress = step.progress_detail
         if step.id is not None and step.status == "Downloading" and progress is not None and progress.total is not None:

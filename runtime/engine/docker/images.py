@@ -1,4 +1,4 @@
-"""Pulls, lists and removes images, and looks them up in their registries, through Docker's API."""
+"""Pull, list and remove images, and look them up in their registries, through Docker's API."""
 
 from __future__ import annotations
 
@@ -50,16 +50,19 @@ _REFUSED = ("unauthorized", "no basic auth credentials", "access denied", "acces
 """Docker Hub denies access also to repositories that do not exist."""
 
 _NO_PLATFORM = ("no matching manifest", "no match for platform", "no image found in")
-"""The words of Docker, containerd and Podman for an index without the wanted platform."""
+"""The error phrases of Docker, containerd and Podman for an image index that lacks the requested platform."""
 
 _MOVING = ("Downloading", "Extracting")
 _PROGRESS_S = 0.02
-"""How often the progress of a pull is read. The engine sends a document for each half a mebibyte, and reading each by
-itself would take as much CPU as receiving the image."""
+"""The interval between reads of a pull's progress.
+
+The engine sends a message for every half mebibyte, and reading each separately would take as much CPU as receiving the
+image.
+"""
 
 
 class EngineImages:
-    """The images of a Docker engine and of the registries that it reaches."""
+    """The image operations of `DockerEngine`, on the engine's local images and on their registries."""
 
     def __init__(self, docker: Docker) -> None:
         self._docker = docker
@@ -94,9 +97,9 @@ class EngineImages:
         return replace(pulled, pulled=present is None or present.image_id != pulled.image_id)
 
     async def _choose_platform(self, image: str, login: RegistryLogin | None, failure: EngineError) -> str:
-        """Return a platform that this machine can run, of an image that lacks the machine's own.
+        """Choose a platform that this machine can run, for an image that is not available for its native platform.
 
-        Raises ForeignImage if there is none, or `failure` if the architecture is not the cause.
+        Raises ForeignImage if there is none, or re-raises `failure` if the architecture was not the cause.
         """
         offered = (await self._look_up_in_registry(image, login)).architectures
         with translated({}):
@@ -110,7 +113,7 @@ class EngineImages:
         return f"linux/{usable[0]}"
 
     async def _ref(self, image: str) -> ImageRef | None:
-        """The image on the engine; None if it is missing."""
+        """Inspect an image on the engine, or return None if it is missing."""
         try:
             return image_ref(await self._docker.images.inspect(image))
         except DockerConnectionError as error:
@@ -184,7 +187,7 @@ class EngineImages:
                 yield _Pieces(messages)
 
     async def load(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
-        """Load the result of another engine's `export` for `image_id`, under a name with a tag. Raises EngineError.
+        """Load an archive of `image_id` from another engine's `export`, and tag it as `name`. Raises EngineError.
 
         The ID may change: it is the digest of the configuration in Docker's classic image store, and of the manifest
         or index in the containerd store.
@@ -193,7 +196,7 @@ class EngineImages:
         with translated({404: ImageNotFound}):
             async with self._docker.images.import_image(archive) as documents:
                 loaded = [each async for document in documents for each in list_loaded_ids(document)]
-            # The text is no documented part of the API.
+            # The message with the loaded id is not a documented part of the API.
             await self._docker.images.tag(loaded[0] if loaded else image_id, repo, tag=tag)
 
     async def remove(self, image: StoredImage) -> None:
@@ -220,7 +223,7 @@ class EngineImages:
 
     async def _look_up_in_registry(self, image: str, login: RegistryLogin | None) -> ImageFound:
         _check_published(image)
-        # An answer for one login is none for another, which may have no access.
+        # Cache per set of credentials, because other credentials may have no access.
         key = (image, "" if login is None else login.source)
         known = self._registry_images.get(key)
         # Asking the engine counts as a pull, so first check whether the tag still has the known digest.
@@ -266,14 +269,14 @@ class _Pieces(AsyncIterator[bytes]):
 
 
 def _check_published(image: str) -> None:
-    """Refuse the process engine's own image: under its name, a registry could only have another one."""
+    """Reject the embedded engine's built-in image: a registry could only have an unrelated image of that name."""
     if is_builtin(image):
         raise InvalidSpec(f"{WHOAMI_IMAGE} is part of the process engine. With Docker, use an image such as nginx")
 
 
 @contextmanager
 def _refusals() -> Iterator[None]:
-    """Raise RegistryRefused also where the engine reports a refusal as a failure of its own."""
+    """Raise RegistryRefused for denied access, even if the engine reports it as an internal failure."""
     try:
         yield
     except EngineError as error:
@@ -287,7 +290,7 @@ def _is_refusal(message: str) -> bool:
 
 
 def _auth(login: RegistryLogin | None) -> dict[str, str] | None:
-    """The engine's AuthConfig."""
+    """Convert registry credentials to Docker's AuthConfig."""
     if login is None:
         return None
     server = login.place.partition("/")[0]

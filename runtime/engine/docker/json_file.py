@@ -1,7 +1,8 @@
-"""Reads the files that Docker's log driver json-file writes.
+"""Read the files that Docker's log driver json-file writes.
 
-Each line is an object with a piece of the log: ``{"log":"text\\n","stream":"stdout","time":"2026-01-02T15:04:05.5Z"}``.
-Source: moby, daemon/logger/jsonfilelog/jsonlog.
+Each line is an object with a log line, or a chunk of a long line:
+``{"log":"text\\n","stream":"stdout","time":"2026-01-02T15:04:05.5Z"}``. Source: moby,
+daemon/logger/jsonfilelog/jsonlog.
 """
 
 from __future__ import annotations
@@ -32,8 +33,10 @@ _decoder = msgspec.json.Decoder(_Piece)
 
 
 def json_files(folder: Path) -> list[Path]:
-    """The log files in a container's directory, the oldest first: ``ID-json.log.2.gz``, ``ID-json.log.1``,
-    ``ID-json.log``."""
+    """Return the log files in a container's directory, oldest first.
+
+    For example: ``ID-json.log.2.gz``, ``ID-json.log.1``, ``ID-json.log``.
+    """
     return sorted(folder.glob("*-json.log*"), key=lambda path: -_age(path))
 
 
@@ -43,7 +46,7 @@ def _age(path: Path) -> int:
 
 
 def read_json_files(paths: Sequence[Path]) -> Iterator[LogLines]:
-    """The lines of successive log files, in batches. Damaged pieces are left out. Raises OSError."""
+    """Yield the lines of successive log files in batches, skipping damaged records. Raises OSError."""
     joiner = LineJoiner()
     for path in paths:
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
@@ -55,7 +58,10 @@ def read_json_files(paths: Sequence[Path]) -> Iterator[LogLines]:
 
 
 def _message(row: bytes) -> Message | None:
-    """The piece as the engine's API sends it. The file leaves out zeros at the end of the time."""
+    """Convert a log file record to the message that the engine's API would send, or None if it is damaged.
+
+    The file omits the timestamp's trailing zeros, so they are restored here.
+    """
     try:
         piece = _decoder.decode(row)
     except msgspec.DecodeError:

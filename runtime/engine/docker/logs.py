@@ -1,7 +1,7 @@
-"""Reads the lines of a container's log from the engine's messages.
+"""Reassemble the lines of a container's log from the messages of Docker's log stream.
 
-The engine splits a line of more than 16 KiB into pieces. Each piece begins with the line's time, and only the last one
-ends with a newline. Source: moby, daemon/logger/copier.go and daemon/logger/jsonfilelog.
+The engine splits a line longer than 16 KiB into chunks. Each chunk begins with the line's timestamp, and only the last
+chunk ends with a newline. Source: moby, daemon/logger/copier.go and daemon/logger/jsonfilelog.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _STAMP = len("2026-01-02T15:04:05.123456789Z")
 
 
 class LineJoiner:
-    """Joins the messages of GET /containers/{id}/logs, requested with `timestamps`, into whole lines. Pure."""
+    """Joins the messages of GET /containers/{id}/logs, requested with `timestamps`, into whole lines. Does no I/O."""
 
     def __init__(self) -> None:
         self._unfinished: dict[int, tuple[float, bytearray]] = {}
         self._second, self._second_s = b"", 0.0
 
     def take(self, messages: Sequence[Message]) -> LogLines:
-        """The lines that `messages` complete."""
+        """Consume `messages` and return the lines that they complete."""
         lines: LogLines = []
         for message in messages:
             stamp, _, text = message.data.partition(b" ")
@@ -42,7 +42,7 @@ class LineJoiner:
         return lines
 
     def close(self) -> LogLines:
-        """The lines that have no end yet."""
+        """Flush and return the unterminated lines."""
         unfinished, self._unfinished = self._unfinished, {}
         return [LogLine(_NAMES[stream], time_s, bytes(text)) for stream, (time_s, text) in unfinished.items()]
 
@@ -71,9 +71,9 @@ class LineJoiner:
 
 
 async def count_pieces(lines: int, opened: Callable[[int], AnswerStream[Message]]) -> int:
-    """The number of pieces in the last `lines` lines; the engine's `tail` counts pieces, not lines.
+    """Return the number of chunks in the log's last `lines` lines, because the engine's `tail` counts chunks.
 
-    `opened(n)` opens the last n pieces of the log. Raises DockerError.
+    `opened(n)` opens a stream of the log's last n chunks. Raises DockerError.
     """
     requested = lines + 1
     while True:

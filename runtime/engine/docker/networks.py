@@ -1,4 +1,4 @@
-"""Docker networks with a given bridge device and subnet."""
+"""Create, inspect and remove the Docker bridge networks that Hivemind's overlay network uses."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ Docker 27 rejects this mode, and older versions have no gateway modes."""
 
 
 class NetworkSpec(Struct, frozen=True, kw_only=True):
-    """A network whose containers are on the link `bridge` of the engine's machine, with the bridge's address `gateway`.
+    """A Docker bridge network on the host's bridge device `bridge`, whose own address is `gateway`.
 
-    `subnet6` and `gateway6` are the IPv6 ones; empty if the network has no IPv6.
+    `subnet6` and `gateway6` are the IPv6 subnet and gateway, or empty if the network has no IPv6.
     """
 
     name: str
@@ -37,7 +37,7 @@ class NetworkSpec(Struct, frozen=True, kw_only=True):
 
 
 class NetworkState(Struct, frozen=True):
-    """A network on the engine. `containers` are the ids of the attached containers that run."""
+    """An existing network on the engine. `containers` holds the ids of the running containers attached to it."""
 
     spec: NetworkSpec
     containers: tuple[str, ...]
@@ -55,7 +55,7 @@ class DockerEngineNetworks:
         return self._docker.docker_host
 
     async def find(self, name: str) -> NetworkState | None:
-        """The network of this name, or None."""
+        """Return the network with this name, or None."""
         with translated({}):
             try:
                 network = decoded(Network, await self._docker.networks.inspect(name))
@@ -80,7 +80,7 @@ class DockerEngineNetworks:
                     raise
 
     async def pid(self, engine_id: str) -> int | None:
-        """The container's main process, as a pid on the engine's machine; None if the container does not run."""
+        """Return the host pid of the container's main process, or None if the container is not running."""
         with translated(CONTAINER_ERRORS):
             shown = decoded(Container, await self._docker.containers.container(engine_id).show())
         return shown.state.pid or None
@@ -92,7 +92,10 @@ def _version(text: str) -> tuple[int, ...]:
 
 
 def _config(spec: NetworkSpec, *, closed: bool) -> dict[str, Any]:
-    """The body of POST /networks/create. `closed`: the engine drops packets from other nodes by default."""
+    """Return the body of POST /networks/create.
+
+    `closed` says whether this engine version drops packets from other nodes by default.
+    """
     ipam = [{"Subnet": spec.subnet, "Gateway": spec.gateway}]
     if spec.subnet6:
         ipam.append({"Subnet": spec.subnet6, "Gateway": spec.gateway6})
@@ -105,7 +108,8 @@ def _config(spec: NetworkSpec, *, closed: bool) -> dict[str, Any]:
         "Options": {
             _BRIDGE_NAME: spec.bridge,
             _MTU: str(spec.mtu),
-            # Hivemind masquerades itself. Docker's rule would also hide the containers' addresses from other nodes.
+            # Hivemind sets up its own masquerading. Docker's rule would also hide the containers' addresses from other
+            # nodes.
             _MASQUERADE: "false",
             **(dict.fromkeys(_GATEWAY_MODES, "nat-unprotected") if closed else {}),
         },

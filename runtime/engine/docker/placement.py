@@ -1,4 +1,4 @@
-"""Puts Docker's containers into the control group that keeps the node's reserve."""
+"""Put Docker containers under a shared parent cgroup, whose limits reserve memory and pids for the node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ log = structlog.get_logger()
 
 
 def read_placement(info: Mapping[str, Any], docker_host: str) -> Placement:
-    """From GET /info."""
+    """Determine from the response of GET /info whether and how containers can share a parent cgroup."""
     engine = decoded(Isolation, info)
     # A socket may also lead into a virtual machine, as that of Docker Desktop does.
     if not docker_host.startswith("unix:") or engine.kernel_version not in (None, os.uname().release):
@@ -30,12 +30,15 @@ def read_placement(info: Mapping[str, Any], docker_host: str) -> Placement:
 
 
 def cgroup_parent(placement: Placement) -> str:
-    """The group as the engine takes it: the name of a slice, or a path."""
+    """Return the value for Docker's CgroupParent: a systemd slice name or a cgroup path."""
     return placement.group if placement.uses_systemd else f"/{placement.group}"
 
 
 class ContainerPlacer:
-    """Creates and starts containers. Where no `reserve` can be kept, the engine chooses their groups."""
+    """Creates and starts containers under the shared parent cgroup.
+
+    If `reserve` is None or cannot be enforced, the engine chooses the containers' cgroups as usual.
+    """
 
     def __init__(self, docker: Docker, reserve: Reserve | None) -> None:
         self._docker = docker
@@ -44,16 +47,16 @@ class ContainerPlacer:
         self._is_refused = self._is_confirmed = False
 
     async def follow(self, info: Mapping[str, Any]) -> None:
-        """Take note of the engine's GET /info: after a restart, it may have another cgroup driver."""
+        """Update the cgroup settings from a new GET /info response, since a restart may change the cgroup driver."""
         if self._reserve is not None:
             self._placement = read_placement(info, self._docker.docker_host)
             self._is_refused = self._is_confirmed = False
             await self._reserve.ensure(self._placement)
 
     async def create(self, config: Mapping[str, Any], name: str, *, replace: bool = False) -> DockerContainer:
-        """Create a container, with `replace` in place of any other of this name. Raises DockerError.
+        """Create a container. With `replace`, first remove any container with this name. Raises DockerError.
 
-        It must be started by `start`, which makes sure that its group has the limits.
+        The container must be started with `start`, which ensures that the parent cgroup has its limits.
         """
         containers = self._docker.containers
 
@@ -72,7 +75,7 @@ class ContainerPlacer:
         return container
 
     async def _prepare(self, find_limits: Callable[[Reserve, Placement], Awaitable[Limits]]) -> dict[str, Any]:
-        """Return the fields of HostConfig for a container in the group."""
+        """Return the HostConfig fields that put a container under the parent cgroup."""
         if self._reserve is None or self._is_refused:
             return {}
         placement = self._placement
@@ -85,7 +88,9 @@ class ContainerPlacer:
         return {"CgroupParent": cgroup_parent(placement), **pids}
 
     async def start(self, container: DockerContainer) -> None:
-        """Start a container, and check once that the engine and the daemon mean the same group. Raises DockerError."""
+        """Start a container, and verify once that it is in the parent cgroup that the daemon sees. Raises
+        DockerError.
+        """
         parent = (await self._prepare(Reserve.ensure)).get("CgroupParent")
         await container.start()
         if parent is None or self._is_confirmed or self._reserve is None:
@@ -98,9 +103,9 @@ class ContainerPlacer:
             self._refuse("the engine's containers are not in the cgroups that the daemon sees")
 
     def cannot_start(self, document: Mapping[str, Any]) -> bool:
-        """Whether a stopped container has its group by a path, which the engine's present cgroup driver refuses.
+        """Return whether a stopped container's parent cgroup is a path, which the current systemd driver rejects.
 
-        `document` is the answer of GET /containers/{id}/json.
+        `document` is the response of GET /containers/{id}/json.
         """
         if self._placement is None or not self._placement.uses_systemd:
             return False

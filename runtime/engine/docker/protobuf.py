@@ -1,4 +1,4 @@
-"""The wire format of the few protobuf messages that BuildKit and its client exchange. Pure.
+"""A minimal protobuf encoder and decoder for the few messages exchanged with BuildKit. Does no I/O.
 
 Source: Protocol Buffers, "Encoding".
 """
@@ -13,11 +13,11 @@ Value = int | bytes
 
 
 class MessageInvalid(ValueError):
-    """Not a message of BuildKit."""
+    """The data is not a valid BuildKit protobuf message."""
 
 
 def fields_of(message: bytes) -> Iterator[tuple[int, Value]]:
-    """The numbers and values of a protobuf message's fields. Raises MessageInvalid."""
+    """Yield `(field number, value)` for each field of a protobuf message. Raises MessageInvalid."""
     position = 0
     while position < len(message):
         key, position = _varint(message, position)

@@ -1,4 +1,4 @@
-"""Gives names to images of a Docker engine, and pushes them to a registry."""
+"""Tag the images of a Docker engine, and push them to a registry."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from runtime.engine.registry_login import RegistryLogin
 
 
 class DockerPushes:
-    """Names and pushes the images of an engine."""
+    """Tags and pushes the images of an engine."""
 
     def __init__(self, docker: Docker) -> None:
         self._docker = docker
 
     async def image_id(self, name: str) -> str:
-        """Raises ImageNotFound."""
+        """Return the id of the named image. Raises ImageNotFound."""
         with translated({404: ImageNotFound}):
             return decoded(Image, await self._docker.images.inspect(name)).id
 
     async def tag(self, image: str, names: Sequence[str]) -> None:
-        """Give further names to an image. Raises EngineError."""
+        """Tag an image with each of `names`. Raises EngineError."""
         with translated({404: ImageNotFound}):
             for name in names:
                 repository, _, tag = name.rpartition(":")
                 await self._docker.images.tag(image, repository, tag=tag)
 
     async def untag(self, name: str) -> None:
-        """Take a name from its image, which is removed if it has no other. Raises EngineError."""
+        """Remove a tag, and also its image if that was the image's last tag. Raises EngineError."""
         with translated({404: ImageNotFound}):
             await self._docker.images.delete(name)
 

@@ -1,4 +1,4 @@
-"""Looks up the digest of a tag in a registry, without using up the pull limit.
+"""Look up the digest of a tag in a registry, without using up the pull limit.
 
 Docker Hub counts each GET of a manifest as a pull, and allows an address without an account 100 pulls in six hours. It
 does not count HEAD requests. The engine's own look-up (GET /distribution/{name}/json) sends a GET.
@@ -14,13 +14,13 @@ from runtime.engine.registry_client import RegistryError
 from runtime.engine.registry_login import RegistryLogin
 
 _TIMEOUT_S = 2.0
-"""Short, for nodes that cannot reach the registry although their engine can, through a proxy."""
+"""A short timeout, because a node may be unable to reach a registry that its engine reaches through a proxy."""
 
 
 async def digest_of(image: str, login: RegistryLogin | None = None) -> str | None:
-    """The current digest of the tag, or of the digest in the name, if the registry tells it; otherwise None.
+    """Return the image's current digest according to its registry, or None if the lookup fails.
 
-    Callers then ask the engine, whose error they show.
+    After a failure, callers ask the engine instead, and report the engine's error.
     """
     host, _, path = repository(image).partition("/")
     tag = image.rpartition("/")[2].partition(":")[2] or "latest"

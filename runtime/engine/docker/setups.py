@@ -1,4 +1,7 @@
-"""Reads the details of containers that other programs have created, and changes their restart policies. Pure."""
+"""Parse the settings of containers that Hivemind did not create, and build restart policy updates.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ class _Container(Struct, rename="pascal"):
 
 
 def read_setup(document: Mapping[str, Any]) -> ContainerSetup:
-    """Read the response of GET /containers/{id}/json."""
+    """Parse the response of GET /containers/{id}/json into a `ContainerSetup`."""
     container = decoded(_Container, document)
     policy, health = container.host_config.restart_policy or _RestartPolicy(), container.state.health or _Health()
     retries = f":{policy.maximum_retry_count}" if policy.maximum_retry_count else ""
@@ -80,6 +83,6 @@ def read_setup(document: Mapping[str, Any]) -> ContainerSetup:
 
 
 def make_policy_update(policy: str) -> dict[str, Any]:
-    """Return the body of POST /containers/{id}/update."""
+    """Return the body of POST /containers/{id}/update that sets the restart policy."""
     name, _, retries = policy.partition(":")
     return {"RestartPolicy": {"Name": name, "MaximumRetryCount": int(retries or 0)}}

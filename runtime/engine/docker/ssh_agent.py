@@ -1,4 +1,4 @@
-"""An SSH agent with fixed keys, for `RUN --mount=type=ssh`. Steps get signatures, and never the keys.
+"""An SSH agent with fixed keys, for `RUN --mount=type=ssh`. Build steps get signatures, never the keys.
 
 Sources: draft-ietf-sshm-ssh-agent; RFC 4251 (encoding), RFC 5656 (ECDSA), RFC 8332 (RSA with SHA-2), RFC 8709.
 """
@@ -23,7 +23,7 @@ _MAX_RSA_BITS = 8192
 
 
 def load_key(data: bytes) -> PrivateKey:
-    """Parse a private key in the format of OpenSSH or PEM. Raises ValueError, whose text does not quote it."""
+    """Parse a private key in OpenSSH or PEM format. Raises ValueError, whose message never includes the key."""
     try:
         load = serialization.load_ssh_private_key if b"OPENSSH" in data[:100] else serialization.load_pem_private_key
         key = load(data, None) if len(data) <= _MAX_RSA_BITS else None
@@ -37,7 +37,7 @@ def load_key(data: bytes) -> PrivateKey:
 
 
 class SshAgent:
-    """One connection to the agent."""
+    """Serves one client connection to the SSH agent."""
 
     def __init__(self, keys: Sequence[PrivateKey]) -> None:
         self._keys = {_encode_public(key): key for key in keys}

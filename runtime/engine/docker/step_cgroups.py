@@ -1,8 +1,8 @@
-"""Limits the steps of Dockerfiles, which BuildKit runs without limits, by their control groups.
+"""Limit the CPU, memory and processes of Dockerfile build steps through their cgroups.
 
-`POST /build` takes limits only for the builder before BuildKit. BuildKit puts a step into the group
-``PARENT/buildkit/ID``, or with the cgroup driver systemd ``SLICE:docker:ID`` beside the engine's own group. There the
-steps of a build have no group in common, so what they use together is limited here.
+`POST /build` applies limits only with the legacy builder; BuildKit runs steps without any. BuildKit puts each step into
+the cgroup ``PARENT/buildkit/ID`` or, with the systemd cgroup driver, ``SLICE:docker:ID`` next to the engine's own
+cgroup. The steps of a build then share no parent cgroup, so this module also enforces their combined limit.
 
 Sources: Docker, cmd/dockerd/daemon_unix.go (newCgroupParent); BuildKit, executor/oci/spec.go; Linux admin guide,
 cgroup-v2 and cgroup-v1.
@@ -26,9 +26,9 @@ from runtime.engine.cgroups import Cgroups
 
 MOST_PROCESSES = 4096
 CPU_SHARES = 256
-"""A quarter of the default: the apps of the node come first."""
+"""The CPU weight of build steps: a quarter of the default, so that the node's apps take priority."""
 OOM_SCORE = oom_scores.HELPER
-"""If the node's memory runs out, the kernel ends steps before apps."""
+"""The OOM score adjustment that makes the kernel kill build steps before apps."""
 PERIOD_US = 100_000
 _LEAST_QUOTA_US = 1000
 _LOOK_S = 0.1
@@ -38,26 +38,26 @@ _STEPS_V1 = ("*/buildkit/*", "*.slice:docker:*", "*.slice/*.service/*.slice:dock
 
 
 class StepLimits(Struct, frozen=True):
-    """What the container of a step may use, be it one of a pipeline or of a Dockerfile."""
+    """The resource limits for the container of a pipeline step or a Dockerfile step."""
 
     cpu_cores: float
     memory_bytes: int
 
     @property
     def cpu_quota_us(self) -> int:
-        """The CPU time in each `PERIOD_US`."""
+        """The CPU time allowed in each `PERIOD_US`."""
         return max(_LEAST_QUOTA_US, round(self.cpu_cores * PERIOD_US))
 
 
 def ending(code: int) -> str:
-    """Why a step with this exit code has failed."""
+    """Describe a failed step's exit code for the user."""
     if code == _KILLED:
         return f"exit code {code}: it was killed, most likely because it exceeded its memory limit"
     return f"exit code {code}"
 
 
 class StepCgroups:
-    """The groups of all steps that BuildKit runs on this machine."""
+    """Applies limits to the cgroups of all BuildKit steps on this machine."""
 
     def __init__(self, groups: Path = Path("/sys/fs/cgroup"), proc: Path = Path("/proc")) -> None:
         self._cgroups = Cgroups(groups, proc)
@@ -72,14 +72,14 @@ class StepCgroups:
         return self._cgroups.obstacle
 
     async def hold(self, limits: StepLimits) -> None:
-        """Limit the steps as soon as they have begun, alone and together, until the call is cancelled."""
+        """Poll for running steps and limit them, individually and in total, until cancelled."""
         limited: dict[Path, StepLimits] = {}
         while True:
             limited = await anyio.to_thread.run_sync(self._limit_all, limits, limited)
             await anyio.sleep(_LOOK_S)
 
     def _limit_all(self, limits: StepLimits, limited: dict[Path, StepLimits]) -> dict[Path, StepLimits]:
-        """The steps that have their limits now; `limited` are those from before."""
+        """Apply limits to all running steps, and return those applied by cgroup. `limited` is the previous result."""
         steps = list(self._steps())
         each = limits
         if len(steps) > 1:
@@ -89,7 +89,7 @@ class StepCgroups:
         return {step: each for step in steps if limited.get(step) == each or self._limit(step, each)}
 
     def _end_largest(self, steps: list[Path], most_bytes: int) -> None:
-        """End the step with the most memory if all of them together have more than they may."""
+        """Kill the step that uses the most memory, if all steps together exceed `most_bytes`."""
         used = {step: self._cgroups.memory_bytes(self._group(step)) for step in steps}
         if sum(used.values()) <= most_bytes:
             return
@@ -103,11 +103,11 @@ class StepCgroups:
 
     def _steps(self) -> Iterator[Path]:
         for pattern in _STEPS if self._unified else _STEPS_V1:
-            with suppress(FileNotFoundError):  # A group has ended in the meantime.
+            with suppress(FileNotFoundError):  # The cgroup was removed in the meantime.
                 yield from self._main.glob(f"{pattern}/")
 
     def _limit(self, step: Path, limits: StepLimits) -> bool:
-        """Returns whether it is done: the step may only just begin, or end."""
+        """Write a step's limits and return whether that succeeded. It can fail while the step is starting or ending."""
         processes = _processes(step)
         paths: dict[Path, int | str] = {self._proc / process / "oom_score_adj": OOM_SCORE for process in processes}
         for name, value in (_files(limits) if self._unified else _files_v1(limits)).items():
@@ -117,7 +117,7 @@ class StepCgroups:
 
 
 def _processes(step: Path) -> list[str]:
-    """Their ids; none if the step has ended."""
+    """Return the pids in a step's cgroup, or an empty list if the step has ended."""
     try:
         return (step / "cgroup.procs").read_text().split()
     except OSError:

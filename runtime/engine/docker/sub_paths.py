@@ -1,9 +1,9 @@
-"""Mounts a directory of a volume alone.
+"""Mount a single subdirectory of a volume (`sub_path`), on both old and new Docker versions.
 
-Since version 1.45 of the API (Docker 26), the engine does this itself, and never leaves the volume. Before that, the
-directory is mounted as a path of the engine's machine, where the engine would follow symbolic links to any place. So
-the daemon checks the path before each start, for which it must be root on that machine. A running container can
-still put a link there between the check and the start, so the workloads of namespaces' members get no such mounts.
+Since API version 1.45 (Docker 26), the engine does this itself and never leaves the volume. On older engines the
+subdirectory is bind-mounted by its host path, where the engine would follow symbolic links to anywhere. So the daemon
+checks the path before each start, which requires it to be root on that machine. A running container could still insert
+a link between the check and the start, so workloads of namespace members are not allowed such mounts.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ _SINCE = (1, 45)
 
 
 def mounts_sub_paths(docker: Docker) -> bool:
-    """Return whether the engine mounts directories of volumes itself."""
+    """Return whether the engine natively supports mounting a subdirectory of a volume."""
     return docker.api >= _SINCE
 
 
 async def bound_sub_paths(docker: Docker, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:
-    """`mounts` with paths for directories of volumes, if this engine needs them. Raises DockerError."""
+    """Replace sub-path mounts with bind mounts if the engine lacks native support. Raises DockerError."""
     if mounts_sub_paths(docker) or not any(mount.sub_path for mount in mounts):
         return mounts
     return tuple([await _bound(docker, mount) if mount.sub_path else mount for mount in mounts])

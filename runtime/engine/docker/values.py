@@ -1,4 +1,4 @@
-"""Converts between the types of `runtime.engine.base` and the documents of Docker's API. Pure.
+"""Convert between the types of `runtime.engine.base` and the JSON of Docker's API. Does no I/O.
 
 Source: Engine API, ContainerCreate, ContainerInspect, ContainerStats, SystemEvents.
 """
@@ -72,9 +72,10 @@ _DEFAULT_STOP_TIMEOUT_S = 10
 def container_config(
     spec: ContainerSpec, log_driver: str = _DEFAULT_LOG_DRIVER, *, podman: bool = False, address: str = ""
 ) -> dict[str, Any]:
-    """The body of POST /containers/create.
+    """Return the body of POST /containers/create for `spec`.
 
-    `log_driver` is the engine's default. `address` is that of its machine, if containers can use it.
+    `log_driver` is the engine's default log driver. `address` is the address of the engine's machine, if containers can
+    use it.
     """
     if podman and address and HOST_GATEWAY in spec.extra_hosts.values():
         # Podman before 4.7 would write the word itself into /etc/hosts.
@@ -106,7 +107,7 @@ def container_config(
     if spec.workdir:
         config["WorkingDir"] = spec.workdir
     if spec.network_of is not None:
-        return config  # Docker refuses ports and a host name of its own.
+        return config  # Docker rejects ports and a host name for a container that shares a network.
     config["ExposedPorts"] = {f"{port.container_port}/{port.protocol}": {} for port in spec.ports}
     if spec.hostname:
         config["Hostname"] = spec.hostname
@@ -147,7 +148,7 @@ def _host_config(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
 
 
 def _isolation(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
-    """What the container's processes may do, and what they share with the host."""
+    """Return the HostConfig fields for the container's privileges and the namespaces that it shares with the host."""
     options, paths = list(spec.security_opt), dict[str, Any]()
     if _ALL_PATHS in options and not podman:
         # Docker's command line translates this option; Podman's API does it itself.
@@ -182,7 +183,7 @@ def _isolation(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
 def make_device_request(names: Sequence[str], *, has_cdi: bool) -> dict[str, Any]:
     """Return the item of `DeviceRequests` for CDI names. Raises InvalidSpec.
 
-    Without CDI, Docker's own driver takes NVIDIA's GPUs by the same indexes and UUIDs.
+    Without CDI, Docker's own driver selects NVIDIA GPUs by the same indexes and UUIDs.
     """
     if has_cdi:
         return {"Driver": "cdi", "DeviceIDs": list(names)}
@@ -199,12 +200,12 @@ def make_device_request(names: Sequence[str], *, has_cdi: bool) -> dict[str, Any
 
 
 def _given(settings: dict[str, Any]) -> dict[str, Any]:
-    """Those that are set. For the others, the engine may have defaults of its own."""
+    """Drop the unset settings, so that the engine can apply its own defaults."""
     return {name: value for name, value in settings.items() if value}
 
 
 def _log_config(driver: str, rotation: LogRotation) -> dict[str, Any]:
-    """The engine's default driver if its logs can be followed, or else json-file.
+    """Return the LogConfig: the engine's default driver if its logs can be followed, otherwise json-file.
 
     Options that are not set here are the engine's defaults.
     """
@@ -240,10 +241,11 @@ def _mount(mount: Mount, *, podman: bool) -> dict[str, Any]:
 
 
 def _tmpfs(mount: Mount, *, podman: bool) -> dict[str, Any]:
-    """A directory in memory.
+    """Return the mount for an in-memory directory, usually as an anonymous tmpfs volume.
 
-    For a mount of type `tmpfs`, runc before 1.2 keeps the permissions of the image's directory, and root owns it. Such
-    images could not write as a user of their own. An anonymous volume goes with its container, too.
+    With a mount of type `tmpfs`, runc before 1.2 keeps the permissions of the image's directory and makes root its
+    owner, so an image with its own user could not write there. An anonymous volume avoids that, and is also removed
+    with its container.
     """
     if podman and not (mount.executable or mount.uid or mount.gid):
         size = {} if mount.size_bytes is None else {"SizeBytes": mount.size_bytes}
@@ -257,7 +259,7 @@ def _tmpfs(mount: Mount, *, podman: bool) -> dict[str, Any]:
 
 
 def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
-    """From GET /info."""
+    """Convert the response of GET /info to an `EngineInfo`."""
     info = decoded(Info, document)
     registries = info.registry_config or RegistryConfig()
     return EngineInfo(
@@ -270,7 +272,7 @@ def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
         data_root=info.docker_root_dir or "",
         has_containerd_store=info.has_containerd_store,
         containerd_socket="" if info.containerd is None else info.containerd.address,
-        # Podman's answer does not hold for cgroup v2.
+        # Podman's reported value is wrong for cgroup v2.
         limits_memory=podman or info.memory_limit,
         cdi_folders=tuple(info.cdi_spec_dirs or ()),
         runtime=info.default_runtime or "",
@@ -280,33 +282,33 @@ def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
 
 
 def log_driver(document: Mapping[str, Any]) -> str:
-    """The engine's default log driver, from GET /info; "" for Podman, which does not report it."""
+    """Return the engine's default log driver from GET /info, or "" for Podman, which does not report it."""
     return decoded(Clock, document).logging_driver or ""
 
 
 def data_root(document: Any) -> str:
-    """The engine's directory; "" if it does not say it."""
+    """Return the engine's data directory from GET /info, or "" if it is not reported."""
     return decoded(Clock, document).docker_root_dir or ""
 
 
 def system_time_s(document: Mapping[str, Any]) -> float:
-    """The time of the engine's clock in Unix seconds, from GET /info."""
+    """Return the engine's current time in Unix seconds, from GET /info."""
     return decoded(Clock, document).system_time.timestamp()
 
 
 def network_created_s(network: Mapping[str, Any]) -> float | None:
-    """The creation time of a network in Unix seconds, from GET /networks/{id}; None if unknown."""
+    """Return a network's creation time in Unix seconds from GET /networks/{id}, or None if unknown."""
     return _unix_seconds(decoded(NetworkCreation, network).created)
 
 
 def stop_timeout_s(document: Mapping[str, Any]) -> int:
-    """The container's grace period after the stop signal, from GET /containers/{id}/json."""
+    """Return the container's grace period after the stop signal, from GET /containers/{id}/json."""
     seconds = decoded(Container, document).config.stop_timeout
     return _DEFAULT_STOP_TIMEOUT_S if seconds is None else seconds
 
 
 def container_state(document: Mapping[str, Any], engine_address: str) -> ContainerState:
-    """The state of a container, from GET /containers/{id}/json.
+    """Convert the response of GET /containers/{id}/json to a `ContainerState`.
 
     Args:
         engine_address: the address of containers on the host's network.
@@ -342,7 +344,10 @@ def container_state(document: Mapping[str, Any], engine_address: str) -> Contain
 
 
 def _image_volumes(container: Container) -> dict[str, str]:
-    """The volumes with a random name that were not asked for. Those of `_tmpfs` have such names, too."""
+    """Return the anonymous volumes that the engine created for the image's `VOLUME` paths, by path.
+
+    Requested mounts are excluded, because the volumes from `_tmpfs` have random names too.
+    """
     requested = {normal(mount.target) for mount in container.host_config.mounts or ()}
     unnamed = (
         mount for mount in container.mounts or () if mount.type == "volume" and _RANDOM_NAME.fullmatch(mount.name)
@@ -360,7 +365,7 @@ def _writes(mount: MountPoint) -> bool:
 
 
 def _source(mount: MountPoint) -> str:
-    """The volume, also if only a directory of it is mounted (see `sub_paths`), or else the path."""
+    """Return a mount's volume name, even for a bind-mounted subdirectory (see `sub_paths`), or else its host path."""
     part = _PART_OF_VOLUME.search(mount.source or "")
     return mount.name or (part[1] or part[2] if part else mount.source)
 
@@ -370,7 +375,7 @@ def _port(exposed: str) -> str:
 
 
 def _unix_seconds(time: datetime | None) -> float | None:
-    """None for the engine's zero time in year 1, which means never."""
+    """Convert a time to Unix seconds. Returns None for the engine's zero time in year 1, which means never."""
     return None if time is None or time.year <= 1 else time.timestamp()
 
 
@@ -388,9 +393,9 @@ def _address6(container: Container) -> str | None:
 
 
 def is_unchanged(document: Mapping[str, Any], seen: ContainerState) -> bool:
-    """Whether `seen` still describes the container of an entry of GET /containers/json.
+    """Return whether the cached state `seen` still matches an entry of GET /containers/json.
 
-    It does if the container was never started, or still runs at the same address.
+    It does if the container was never started, or is still running at the same address.
     """
     summary = decoded(ContainerSummary, document)
     if summary.state != seen.status or seen.status not in ("created", "running"):
@@ -404,15 +409,19 @@ def is_unchanged(document: Mapping[str, Any], seen: ContainerState) -> bool:
 
 
 def _find_sample_time(sample: Stats) -> float | None:
-    """When a sample was taken; None for an empty one. Without the memory controller, it has only the other figures."""
+    """Return when a stats sample was taken, or None if it is empty.
+
+    Without the kernel's memory controller, a valid sample has every metric except memory.
+    """
     has_memory = sample.memory_stats is not None and sample.memory_stats.usage is not None
     return _unix_seconds(sample.read) if has_memory or sample.cpu_stats.cpu_usage.total_usage else None
 
 
 def container_stats(document: Mapping[str, Any]) -> ContainerStats | None:
-    """From GET /containers/{id}/stats; None for the empty sample of a container that does not run.
+    """Convert the response of GET /containers/{id}/stats to `ContainerStats`.
 
-    Without the kernel's memory controller, the memory is 0 and has no limit.
+    Returns None for the empty sample of a container that is not running. Without the kernel's memory controller, the
+    memory usage is 0 and has no limit.
     """
     sample = decoded(Stats, document)
     read_at_s, memory = _find_sample_time(sample), sample.memory_stats or MemoryStats()
@@ -436,7 +445,7 @@ def container_stats(document: Mapping[str, Any]) -> ContainerStats | None:
 
 
 def container_usage(document: Mapping[str, Any]) -> ContainerUsage | None:
-    """From GET /containers/{id}/stats; None for the empty sample of a container that does not run."""
+    """Convert the response of GET /containers/{id}/stats to `ContainerUsage`, or None if the container is stopped."""
     stats, time = container_stats(document), cpu_time(document)
     if stats is None or time is None:
         return None
@@ -449,7 +458,7 @@ def container_usage(document: Mapping[str, Any]) -> ContainerUsage | None:
 
 
 def cpu_time(document: Mapping[str, Any]) -> CpuTime | None:
-    """From GET /containers/{id}/stats; None for the empty sample of a container that does not run."""
+    """Convert the response of GET /containers/{id}/stats to `CpuTime`, or None if the container is stopped."""
     sample = decoded(Stats, document)
     read_at_s = _find_sample_time(sample)
     if read_at_s is None:
@@ -466,7 +475,10 @@ def _cpu_percent(sample: Stats) -> float:
 
 
 def engine_event(document: Mapping[str, Any]) -> EngineEvent:
-    """A container's event, from GET /events. Details after a colon are cut off: `exec_start: sh …` → `exec_start`."""
+    """Convert a message of GET /events to an `EngineEvent`.
+
+    Details after a colon in the action are removed: `exec_start: sh …` → `exec_start`.
+    """
     event = decoded(Event, document)
     attributes = dict(event.actor.attributes or {})
     exit_code = attributes.pop("exitCode", "") or attributes.pop("containerExitCode", "")

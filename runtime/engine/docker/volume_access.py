@@ -1,8 +1,8 @@
-"""Sets the permissions of a volume's directory, and creates directories in it.
+"""Set the permissions of a Docker volume's directory, and create directories in it.
 
-A daemon that is root on the engine's machine does this itself. For any other, the engine unpacks an archive into a
-container that mounts the volume, and that is never started. The archive has only entries of directories, so the files
-in the volume are left alone.
+A daemon that is root on the engine's machine does this directly. Otherwise the engine unpacks an archive into a
+container that mounts the volume and is never started. The archive contains only directory entries, so the files in the
+volume are not affected.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _PLACE = "hivemind-volume"
 
 
 def is_reachable(volume: VolumeState) -> bool:
-    """Whether the daemon can change the volume's files itself: as root, or as the user of a rootless engine."""
+    """Return whether the daemon can change the volume's files directly, as root or as a rootless engine's user."""
     directory = Path(volume.path)
     if volume.on_demand or volume.name not in directory.parts:
         return False
@@ -75,12 +75,13 @@ async def make_from_archive(docker: Docker, volume: VolumeState, path: str, imag
 
 @asynccontextmanager
 async def _mounted(docker: Docker, volume: VolumeState, image: str) -> AsyncIterator[DockerContainer]:
-    """A container that mounts the volume at `_PLACE`."""
+    """Yield a temporary container, never started, that mounts the volume at `_PLACE`."""
     mount = {"Type": "volume", "Source": volume.name, "Target": f"/{_PLACE}", "VolumeOptions": {"NoCopy": True}}
     config = {
         "Image": image,
         "Cmd": ["never-started"],
-        # If the daemon ends before it deletes the container, the agent finds it by these labels. It knows no such task.
+        # If the daemon exits before deleting the container, the agent finds it by these labels and sees that no such
+        # task exists.
         "Labels": {**volume.labels, labels.TASK: f"{volume.name}.access"},
         "HostConfig": {"Mounts": [mount], "NetworkMode": "none"},
     }
@@ -103,7 +104,7 @@ async def _exists(container: DockerContainer, path: str) -> bool:
 
 
 async def _entry(container: DockerContainer, path: str) -> tarfile.TarInfo:
-    """The directory or file as an archive describes it. Only the beginning of the archive is read."""
+    """Return the tar header of a file or directory in the container. Only the start of the archive is read."""
     head = b""
     async with container.get_archive(f"/{path}") as pieces:
         while len(head) < tarfile.BLOCKSIZE and (piece := await pieces.get()) is not None:

@@ -1,4 +1,4 @@
-"""Runs commands of pipelines in containers that share a directory, which is a volume of its own."""
+"""Run CI pipeline commands in containers that share a workspace directory, stored in a dedicated volume."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from runtime.engine.errors import ImageNotFound, PathNotFound
 from runtime.labels import CLUSTER, NODE
 
 Show = Callable[[Sequence[str]], Awaitable[None]]
-"""Takes lines of the output."""
+"""A callback that receives lines of a command's output."""
 LABEL = "hivemind.workspace"
-"""On the containers and volumes of workspaces; its value is the node."""
+"""The label on the containers and volumes of workspaces. Its value is the node id."""
 _LONGEST_LINE = 64 * 1024
 
 
 class DockerWorkspaces:
-    """The workspaces of a node on its engine, and their caches."""
+    """Creates and deletes a node's pipeline workspaces, and gives access to the pipeline caches."""
 
     def __init__(self, docker: Docker, placer: ContainerPlacer) -> None:
         self._docker = docker
@@ -40,7 +40,10 @@ class DockerWorkspaces:
     async def opened(
         self, node_id: str, name: str, image: str, files: AsyncIterator[bytes], place: str
     ) -> AsyncIterator[DockerWorkspace]:
-        """A workspace with the files of a tar archive, which has them below `place`. Raises EngineError."""
+        """Yield a new workspace filled from the tar archive `files`, and delete it afterwards.
+
+        The archive must have its files under the directory `place`. Raises EngineError.
+        """
         workspace = DockerWorkspace(self._docker, self._placer, node_id, name, image, place)
         try:
             with translated({404: ImageNotFound}):
@@ -53,7 +56,7 @@ class DockerWorkspaces:
                 await self.delete_all(node_id, lambda each: each == name)
 
     async def delete_all(self, node_id: str, has_ended: Callable[[str], bool]) -> None:
-        """Delete the node's workspaces that have ended, which `has_ended` says by their names. Raises EngineError."""
+        """Delete the node's workspaces for whose names `has_ended` returns True. Raises EngineError."""
         filters = {"label": [f"{LABEL}={node_id}"]}
         with translated({}):
             for container in await self._docker.containers.list(all=True, filters=filters):
@@ -65,7 +68,10 @@ class DockerWorkspaces:
 
 
 class DockerWorkspace:
-    """Containers that have the volume `name` at ``/place``. `image` is for the one that is never started."""
+    """One pipeline workspace: the volume `name`, mounted at ``/place`` in each step's container.
+
+    `image` is used only for the never-started container through which files are copied.
+    """
 
     def __init__(
         self, docker: Docker, placer: ContainerPlacer, node_id: str, name: str, image: str, place: str
@@ -75,11 +81,11 @@ class DockerWorkspace:
         self._name = name
         self._place = f"/{place}"
         self._mount = {"Type": "volume", "Source": name, "Target": self._place, "VolumeOptions": {"NoCopy": True}}
-        # Containers inherit the labels of their image, which could make the agent take them for replicas.
+        # Containers inherit their image's labels, which could make the agent mistake them for replicas.
         self._common: dict[str, Any] = {"Image": image, "Labels": {LABEL: node_id, CLUSTER: "", NODE: ""}}
 
     async def create_holder(self) -> DockerContainer:
-        """A container that is never started: the engine reads and writes the files through it."""
+        """Create a container that is never started, through which the engine reads and writes the workspace's files."""
         config = {**self._common, "Entrypoint": ["never-started"], "HostConfig": {"Mounts": [self._mount]}}
         return await self._docker.containers.create_or_replace(f"{self._name}-files", config)
 
@@ -93,7 +99,10 @@ class DockerWorkspace:
         limits: StepLimits,
         show: Show,
     ) -> int:
-        """Run `command` with the shell of `image`. Returns its exit code. Cancelling ends it. Raises EngineError."""
+        """Run `command` with the shell of `image`, and return its exit code.
+
+        Cancelling the call kills the command. Raises EngineError.
+        """
         config = {
             **self._common,
             "Image": image,
@@ -130,7 +139,7 @@ class DockerWorkspace:
                     await _delete(container)
 
     async def read(self, path: str = "") -> AsyncIterator[bytes]:
-        """A file or directory of the workspace as a tar archive. Raises EngineError."""
+        """Stream a file or directory of the workspace as a tar archive. Raises EngineError."""
         with translated({404: PathNotFound}):
             holder = self._docker.containers.container(f"{self._name}-files")
             async with holder.get_archive(f"{self._place}/{path}".rstrip("/")) as pieces:
@@ -139,7 +148,7 @@ class DockerWorkspace:
 
 
 async def _follow(output: Stream, show: Show) -> None:
-    """Show the output until the container ends."""
+    """Pass the container's output lines to `show` until the container exits."""
     parsers = defaultdict[int, LineParser](partial(LineParser, _LONGEST_LINE))
     while batch := await output.read_batch():
         lines = [line for message in batch for line in parsers[message.stream].feed(message.data)]

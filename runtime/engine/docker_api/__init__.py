@@ -3,21 +3,21 @@
 Streams differ from aiodocker's, because nothing may run outside a nursery: `log`, `stats`, `pull`, `events.subscribe`
 and `exec.start` return async context managers. Without `async with`, read them to their end or call `aclose()`.
 
-The client negotiates the API version: the newest that both sides know. A fixed version would exclude old engines or new
-ones; Docker 29 rejects everything below 1.44.
+The client negotiates the newest API version that both sides support. A fixed version would exclude either old or new
+engines; Docker 29 rejects everything below 1.44.
 
-client        `Docker`, the root of the client, with `docker.system`
+client        `Docker`, the client's entry point, with `docker.system`
 containers, images, volumes, networks, events, exec
               the API's resources
 connection    sends requests, and negotiates the version
 connection_pool  exchanges HTTP messages, and keeps idle connections
 network_stream
-              the bytes of one connection
+              the raw byte stream of one connection
 streams       streaming responses: JSON documents, log frames and bytes
-multiplexed   pure: parses the frames of stdout and stderr, and lines
+multiplexed   parses the frames of stdout and stderr, and splits them into lines
 raw_body      reads chunked bodies faster than h11 does
-answers       the API's response documents, and their validation
-times         parses the API's times
+answers       the types of the API's responses, and their validation
+times         parses the API's timestamps
 errors        the client's errors
 local_host    finds the engine that is installed on this machine, and its socket
 podman_errors maps Podman's error responses to Docker's statuses

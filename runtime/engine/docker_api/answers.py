@@ -1,7 +1,7 @@
-"""The documents of the engine's answers, with the fields that Hivemind reads, and their validation.
+"""Typed structs for the Docker API's responses, limited to the fields that Hivemind reads.
 
 Docker and Podman omit different fields or send null, and a proxy or a future version may send anything. So `decoded`
-checks each document before its values are used, and raises `DockerAnswerError` if it does not fit.
+validates each response before its values are used, and raises `DockerAnswerError` if it does not match.
 
 Source: Engine API, ContainerInspect, ContainerList, ContainerStats, ImageInspect, DistributionInspect, SystemInfo,
 SystemEvents, VolumeInspect. The fields keep the API's names.
@@ -19,11 +19,11 @@ from runtime.engine.docker_api.errors import DockerAnswerError
 
 T = TypeVar("T")
 UNREADABLE = (msgspec.DecodeError, ValueError, OverflowError, RecursionError)
-"""The errors of decoding invalid JSON, or a document of another type."""
+"""The exceptions raised by decoding invalid JSON, or JSON of an unexpected type."""
 
 
 def decoded(kind: type[T], document: Any) -> T:
-    """`document` as a `kind`. Raises DockerAnswerError, which names the invalid field."""
+    """Validate `document` and convert it to `kind`. Raises DockerAnswerError, which names the invalid field."""
     try:
         return msgspec.convert(document, kind)
     except UNREADABLE as error:
@@ -31,7 +31,7 @@ def decoded(kind: type[T], document: Any) -> T:
 
 
 class Created(Struct, rename="pascal"):
-    """The answer to the creation of a container, an exec or a network."""
+    """The response to the creation of a container, an exec or a network."""
 
     id: str
 
@@ -54,7 +54,7 @@ class RegistryConfig(Struct, rename="pascal"):
 
 
 class Info(Struct, rename="pascal"):
-    """GET /info"""
+    """The response of GET /info."""
 
     server_version: str
     architecture: str
@@ -76,7 +76,7 @@ class Info(Struct, rename="pascal"):
 
 
 class Isolation(Struct, rename="pascal"):
-    """The engine's kernel, and how it uses control groups, from GET /info"""
+    """The fields of GET /info that describe the engine's kernel and its use of cgroups."""
 
     kernel_version: str | None = None
     cgroup_driver: str | None = None
@@ -84,7 +84,7 @@ class Isolation(Struct, rename="pascal"):
 
 
 class Clock(Struct, rename="pascal"):
-    """The engine's clock, and where and how it keeps logs, from GET /info"""
+    """The fields of GET /info for the engine's clock, log driver and data directory."""
 
     system_time: datetime
     logging_driver: str | None = None
@@ -149,7 +149,7 @@ class MountPoint(Struct, rename="pascal"):
 
 
 class Container(Struct, rename="pascal"):
-    """GET /containers/{id}/json"""
+    """The response of GET /containers/{id}/json."""
 
     id: str
     name: str
@@ -209,7 +209,10 @@ class BlockStats(Struct):
 
 
 class Stats(Struct):
-    """GET /containers/{id}/stats. For a container that does not run, Docker's is empty, and Podman's is an error."""
+    """The response of GET /containers/{id}/stats.
+
+    For a container that is not running, Docker sends an empty sample and Podman sends an error.
+    """
 
     read: datetime | None = None
     cpu_stats: CpuStats = field(default_factory=CpuStats)
@@ -225,7 +228,7 @@ class Actor(Struct, rename="pascal"):
 
 
 class Event(Struct, rename="pascal"):
-    """A document of GET /events"""
+    """One message in the stream of GET /events."""
 
     action: str
     actor: Actor
@@ -237,13 +240,16 @@ class PullIdentity(Struct, rename="pascal"):
 
 
 class Identity(Struct, rename="pascal"):
-    """The origin of an image, in Docker 29.2 and later. `pull` are repositories, without the registry's port."""
+    """The origin of an image, in Docker 29.2 and later. `pull` lists repositories, without the registry's port."""
 
     pull: list[PullIdentity] | None = None
 
 
 class Healthcheck(Struct, rename="pascal"):
-    """`test` is ["NONE"], ["CMD", arguments…] or ["CMD-SHELL", command]. Times are in nanoseconds; 0 is the default."""
+    """An image's HEALTHCHECK configuration.
+
+    `test` is ["NONE"], ["CMD", arguments…] or ["CMD-SHELL", command]. Times are in nanoseconds; 0 means the default.
+    """
 
     test: list[str] | None = None
     interval: int | None = None
@@ -263,13 +269,13 @@ class ImageConfig(Struct, rename="pascal"):
 
 
 class RootFs(Struct, rename="pascal"):
-    """`layers` are the digests of the unpacked layers, the lowest first."""
+    """An image's root file system. `layers` holds the digests of the unpacked layers, lowest first."""
 
     layers: list[str] | None = None
 
 
 class Image(Struct, rename="pascal"):
-    """GET /images/{name}/json"""
+    """The response of GET /images/{name}/json."""
 
     id: str
     repo_digests: list[str] | None = None
@@ -307,14 +313,14 @@ class Platform(Struct):
 
 
 class Distribution(Struct, rename="pascal"):
-    """GET /distribution/{name}/json"""
+    """The response of GET /distribution/{name}/json."""
 
     descriptor: Descriptor
     platforms: list[Platform] | None = None
 
 
 class Volume(Struct, rename="pascal"):
-    """GET /volumes/{name}"""
+    """The response of GET /volumes/{name}."""
 
     name: str
     driver: str
@@ -325,7 +331,7 @@ class Volume(Struct, rename="pascal"):
 
 
 class Volumes(Struct, rename="pascal"):
-    """GET /volumes"""
+    """The response of GET /volumes."""
 
     volumes: list[Volume] | None = None
 
@@ -340,7 +346,7 @@ class Ipam(Struct, rename="pascal"):
 
 
 class Network(Struct, rename="pascal"):
-    """GET /networks/{id}"""
+    """The response of GET /networks/{id}."""
 
     name: str
     options: dict[str, str] | None = None
@@ -350,7 +356,7 @@ class Network(Struct, rename="pascal"):
 
 
 class ExecState(Struct, rename="pascal"):
-    """GET /exec/{id}/json"""
+    """The response of GET /exec/{id}/json."""
 
     running: bool
     exit_code: int | None = None
@@ -362,13 +368,13 @@ class Progress(Struct):
 
 
 class LoadStep(Struct):
-    """A document of POST /images/load"""
+    """One progress message of POST /images/load."""
 
     stream: str = ""
 
 
 class PullStep(Struct, rename="camel"):
-    """A document of POST /images/create"""
+    """One progress message of POST /images/create."""
 
     status: str = ""
     id: str | None = None

@@ -1,4 +1,4 @@
-"""The root of the client, `Docker`."""
+"""`Docker`, the entry point of the client for Docker's HTTP API."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from runtime.engine.docker_api.networks import DockerNetworks
 from runtime.engine.docker_api.volumes import DockerVolumes
 
 _PING_TIMEOUT_S = 10.0
-"""Ample: on a busy machine, an engine takes a second or two."""
+"""A generous timeout: on a busy machine, an engine takes a second or two to respond to a ping."""
 
 
 class DockerSystem:
-    """`docker.system`."""
+    """The system endpoints of the API, available as `docker.system`."""
 
     def __init__(self, connection: EngineConnection) -> None:
         self._connection = connection
 
     async def info(self) -> dict[str, Any]:
-        """The engine and its machine. GET /info"""
+        """Return information about the engine and its machine. GET /info"""
         return await self._connection.json(dict[str, Any], "GET", "/info")
 
     async def ping(self) -> str:
@@ -36,10 +36,10 @@ class DockerSystem:
 
 
 class Docker:
-    """A Docker engine (or Podman's service) at `url`.
+    """A client for the Docker engine (or Podman service) at `url`.
 
-    `url` defaults to `$DOCKER_HOST`, then the socket of this machine's engine. Nothing is sent before the first call.
-    All calls raise DockerError, or its subclass DockerConnectionError (status 900) if there is no answer.
+    `url` defaults to `$DOCKER_HOST`, then to the socket of this machine's engine. Nothing is sent before the first
+    call. All calls raise DockerError, or its subclass DockerConnectionError (status 900) if there is no response.
     """
 
     def __init__(self, url: str | None = None, *, ssl_context: ssl.SSLContext | None = None) -> None:
@@ -67,11 +67,11 @@ class Docker:
 
     @property
     def is_podman(self) -> bool:
-        """Whether the engine is Podman, by its latest answer."""
+        """Whether the engine is Podman, judging by its latest response."""
         return self._connection.is_podman
 
     async def version(self) -> dict[str, Any]:
-        """Versions of the engine and its parts. GET /version"""
+        """Return the versions of the engine and its components. GET /version"""
         return await self._connection.json(dict[str, Any], "GET", "/version")
 
     async def auth(self, **credentials: str) -> dict[str, Any]:

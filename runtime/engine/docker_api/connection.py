@@ -1,4 +1,4 @@
-"""Sends HTTP requests to the engine. Handles addresses, timeouts, API versions and errors."""
+"""Send HTTP requests to the Docker engine, handling addresses, timeouts, API versions and errors."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from runtime.engine.docker_api.podman_errors import docker_status
 PING = "/_ping"
 """The only path without a version prefix."""
 ANSWER_TIMEOUT_S = 120.0
-"""Ample: on a busy machine, a create or start takes seconds, and the deletion of a large image tens of seconds."""
+"""A generous timeout: on a busy machine, a create or start takes seconds, and deleting a large image tens of
+seconds.
+"""
 
 NEWEST_API = (1, 53)
 """The newest version of the API that this client knows, that of Docker 29.2."""
@@ -31,7 +33,7 @@ Params = Mapping[str, Any]
 
 
 class EngineConnection:
-    """Requests to one engine at `unix:///path`, `tcp://host:port`, `http://…` or `https://…`."""
+    """Sends requests to one engine at `unix:///path`, `tcp://host:port`, `http://…` or `https://…`."""
 
     def __init__(self, url: str, ssl_context: ssl.SSLContext | None = None) -> None:
         self.url = url
@@ -58,7 +60,7 @@ class EngineConnection:
         headers: Mapping[str, str] | None = None,
         timeout_s: float | None = ANSWER_TIMEOUT_S,
     ) -> Answer:
-        """Send a request, and read the whole answer. Raises DockerError."""
+        """Send a request, and read the whole response. Raises DockerError."""
         answer = await self.open(
             method, path, params=params, json=json, content=content, headers=headers, timeout_s=timeout_s
         )
@@ -66,7 +68,7 @@ class EngineConnection:
         return answer
 
     async def json(self, kind: type[T], method: str, path: str, **options: Any) -> T:
-        """Send a request as `request` does, and decode the answer's JSON as a `kind`."""
+        """Send a request as `request` does, and decode the JSON response as `kind`."""
         body = (await self.request(method, path, **options)).body
         try:
             return msgspec.json.decode(body, type=kind)
@@ -84,7 +86,7 @@ class EngineConnection:
         headers: Mapping[str, str] | None = None,
         timeout_s: float | None = None,
     ) -> Answer:
-        """Send a request, and return the answer unread. The caller must close it. Raises DockerError.
+        """Send a request and return the response unread. The caller must close it. Raises DockerError.
 
         Args:
             path: the quoted path, without the version prefix.
@@ -132,7 +134,10 @@ class EngineConnection:
             raise DockerConnectionError(f"no response from the Docker engine at {self.url}: {error}") from error
 
     def _negotiate(self, answer: Answer) -> None:
-        """Adapt the API version. Each answer names the engine's newest, even one that rejects the requested version."""
+        """Update the negotiated API version from a response.
+
+        Every response names the engine's newest version, even a response that rejects the requested version.
+        """
         self.is_podman = bool(answer.header("Libpod-Api-Version"))
         major, _, minor = answer.header("Api-Version").partition(".")
         if major.isdecimal() and minor.isdecimal():
@@ -147,7 +152,9 @@ class EngineConnection:
     async def upgrade(
         self, path: str, *, params: Params | None = None, json: Any = None, headers: Mapping[str, str] | None = None
     ) -> tuple[Answer, NetworkStream]:
-        """POST with `Connection: Upgrade`. Returns the raw connection, and the answer, which the caller must close."""
+        """POST with `Connection: Upgrade`. Returns the response, which the caller must close, and the raw
+        connection.
+        """
         answer = await self.open(
             "POST", path, params=params, json=json, headers={**_UPGRADE_HEADERS, **(headers or {})}
         )
@@ -162,14 +169,14 @@ class EngineConnection:
 
 
 def _make_ssl_context() -> ssl.SSLContext:
-    """Trust the machine's authorities, also with a Python whose OpenSSL was built for other paths."""
+    """Return a TLS context that trusts the system's CAs, even if Python's OpenSSL was built for other paths."""
     import httpcore2  # Few engines have TLS, and the others need not load this package.
 
     return httpcore2.default_ssl_context()
 
 
 def _encode_params(params: Params) -> dict[str, str | tuple[str, ...]]:
-    """A list is sent as JSON; for a tuple, the parameter is repeated."""
+    """Encode query parameters. A list or dict is sent as JSON, and a tuple as a repeated parameter."""
     encoded: dict[str, str | tuple[str, ...]] = {}
     for name, value in params.items():
         if value is None:

@@ -1,7 +1,7 @@
-"""Exchanges HTTP/1.1 messages with the engine, and keeps idle connections for later requests.
+"""A minimal HTTP/1.1 client with a connection pool, for talking to the Docker engine.
 
-The start of a container takes several requests. A general HTTP library would take over twice the CPU for each, and more
-with every followed log, because it looks at all its connections for each request.
+Starting a container takes several requests. A general HTTP library would use over twice the CPU for each, and more with
+every followed log, because it scans all its connections on each request.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ Content = bytes | AsyncIterator[bytes]
 
 
 class Answer:
-    """An HTTP response whose head has arrived. `read` reads `body`; otherwise the caller must call `aclose`.
+    """An HTTP response whose status and headers have arrived, but whose body may be unread.
 
-    Reading raises BrokenConnection.
+    Either call `read`, which fills `body`, or call `aclose` when done. Reading raises BrokenConnection.
     """
 
     def __init__(
@@ -42,13 +42,14 @@ class Answer:
         self.body = b""
 
     def header(self, name: str) -> str:
-        """The value of a header; "" if it is missing."""
+        """Return the value of a header, or "" if it is missing."""
         return self._headers.get(name.lower().encode(), b"").decode("latin-1")
 
     def chunks(self, *, raw: bool = False) -> AsyncIterator[bytes]:
-        """Return the chunks of the body, as they arrive. Can be called only once.
+        """Return an iterator over the body's chunks as they arrive. Can be called only once.
 
-        `raw` is for bodies of many small chunks, see `raw_body`. The connection then serves no further request.
+        `raw` selects a faster parser for bodies with many small chunks; see `raw_body`. The connection then cannot be
+        reused.
         """
         if raw and self.header("Transfer-Encoding") == "chunked":
             return RawBody(self._exchange.detach())
@@ -68,7 +69,7 @@ class Answer:
             await self._release(self._exchange)
 
     def take_stream(self) -> NetworkStream:
-        """Return the raw connection, after an answer with status 101. Can be called only once."""
+        """Return the raw connection after a 101 (Switching Protocols) response. Can be called only once."""
         return self._exchange.detach()
 
 
@@ -109,7 +110,7 @@ class _Exchange(AsyncIterator[bytes]):
         try:
             await self.stream.write(data)
         except BrokenConnection:
-            # An engine that refuses a request closes the connection without reading the rest. Its answer says why.
+            # An engine that rejects a request closes the connection without reading the rest. Its response says why.
             self._keep = False
             return False
         return True
@@ -140,7 +141,7 @@ class _Exchange(AsyncIterator[bytes]):
         return event
 
     def detach(self) -> NetworkStream:
-        """Return the connection, from the first byte after the response's head."""
+        """Return the raw connection, positioned at the first byte after the response's headers."""
         self.stream.unread(self._http.trailing_data[0])
         return self.stream
 
@@ -151,7 +152,10 @@ class _Exchange(AsyncIterator[bytes]):
 
 
 class ConnectionPool:
-    """The connections to one engine. They have no limit, because each followed log, event stream and exec holds one."""
+    """A pool of connections to one engine.
+
+    The number of open connections is unlimited, because each followed log, event stream and exec holds one.
+    """
 
     def __init__(
         self, connect: Callable[[], Awaitable[NetworkStream]], now_s: Callable[[], float] = time.monotonic
@@ -159,7 +163,7 @@ class ConnectionPool:
         self._connect = connect
         self._now_s = now_s
         self._busy: set[NetworkStream] = set()
-        # With the time since which they are idle, the oldest first.
+        # Pairs of the time when a connection became idle and the connection, oldest first.
         self._idle: deque[tuple[float, NetworkStream]] = deque()
 
     async def send(
@@ -172,7 +176,7 @@ class ConnectionPool:
         timeout_s: float | None = None,
         own_connection: bool = False,
     ) -> Answer:
-        """Send a request, and return its answer unread. Raises BrokenConnection, and the errors of `content`.
+        """Send a request and return its response unread. Raises BrokenConnection, and any error from `content`.
 
         Args:
             timeout_s: the longest pause between two reads.
@@ -210,7 +214,7 @@ class ConnectionPool:
             await stream.aclose()
 
     async def aclose(self) -> None:
-        """Close all connections, also those of open answers."""
+        """Close all connections, including those of responses that are still open."""
         streams = [*self._busy, *(stream for _, stream in self._idle)]
         self._busy.clear()
         self._idle.clear()

@@ -1,4 +1,4 @@
-"""`docker.containers`."""
+"""The container endpoints of Docker's API, available as `docker.containers`."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ class DockerContainers:
         self._connection = connection
 
     async def list(self, **params: Any) -> builtins.list[DockerContainer]:
-        """Containers; `all`, `limit`, `size`, `filters`. GET /containers/json"""
+        """List containers. `params` may have `all`, `limit`, `size` and `filters`. GET /containers/json"""
         answer = await self._connection.json(builtins.list[dict[str, Any]], "GET", "/containers/json", params=params)
         return [DockerContainer(self._connection, decoded(Created, summary).id, summary) for summary in answer]
 
     async def create(self, config: Mapping[str, Any], *, name: str | None = None) -> DockerContainer:
-        """Create without starting. POST /containers/create"""
+        """Create a container without starting it. POST /containers/create"""
         answer = await self._connection.json(
             Created, "POST", "/containers/create", params={"name": name}, json=dict(config)
         )
@@ -40,7 +40,7 @@ class DockerContainers:
         return container
 
     async def create_or_replace(self, name: str, config: Mapping[str, Any]) -> DockerContainer:
-        """Create a container, in place of any other of this name. DELETE /containers/{id}, POST /containers/create"""
+        """Create a container, replacing any with this name. DELETE /containers/{id}, POST /containers/create"""
         try:
             await self.container(name).delete(force=True)
         except DockerError as error:
@@ -49,17 +49,17 @@ class DockerContainers:
         return await self.create(config, name=name)
 
     async def get(self, container_id: str) -> DockerContainer:
-        """An existing container, by id or name. GET /containers/{id}/json"""
+        """Fetch an existing container by id or name. GET /containers/{id}/json"""
         answer = await self.container(container_id).show()
         return DockerContainer(self._connection, decoded(Created, answer).id, answer)
 
     def container(self, container_id: str) -> DockerContainer:
-        """A container by id or name, without a request to the engine."""
+        """Return a handle for a container id or name, without contacting the engine."""
         return DockerContainer(self._connection, container_id)
 
 
 class DockerContainer:
-    """One container. `attrs` is the document that the engine last sent of it."""
+    """A handle for one container. `attrs` holds the JSON details that the engine last sent for it."""
 
     def __init__(self, connection: EngineConnection, id_: str, attrs: Mapping[str, Any] | None = None) -> None:
         self._connection = connection
@@ -71,7 +71,7 @@ class DockerContainer:
         return self.attrs[key]
 
     async def show(self, **params: Any) -> dict[str, Any]:
-        """All details of the container. GET /containers/{id}/json"""
+        """Return all details of the container. GET /containers/{id}/json"""
         answer = await self._connection.json(dict[str, Any], "GET", f"{self._path}/json", params=params)
         self.attrs = answer
         return answer
@@ -128,9 +128,10 @@ class DockerContainer:
         tty: bool = False,
         **params: Any,
     ) -> AnswerStream[Message]:
-        """The container's log, one message for each logged piece. `params`: `tail`, `since`, `until`, `timestamps`.
+        """Stream the container's log, with one message for each line or chunk of a long line.
 
-        `tty` must be as the container was created, because the answer is framed only without a tty.
+        `params` may have `tail`, `since`, `until` and `timestamps`. `tty` must match how the container was created,
+        because the response is framed only without a tty.
         GET /containers/{id}/logs
         """
         sent = {"stdout": stdout, "stderr": stderr, "follow": follow, **params}
@@ -138,9 +139,9 @@ class DockerContainer:
         return stream(lambda: self._connection.open("GET", f"{self._path}/logs", params=sent), raw=True)
 
     def stats(self, *, stream: bool = True, one_shot: bool = False) -> AnswerStream[dict[str, Any]]:
-        """Statistics, one sample per second; only one without `stream`.
+        """Stream the container's statistics, one sample per second, or a single sample if `stream` is false.
 
-        `one_shot` skips the previous sample that is otherwise included for comparison, and the second it takes.
+        `one_shot` omits the previous sample that is otherwise included for comparison, which saves a second.
         GET /containers/{id}/stats
         """
         params = {"stream": stream, "one-shot": one_shot}
@@ -189,11 +190,11 @@ class DockerContainer:
         return Exec(self._connection, answer.id, tty=tty)
 
     def changes(self) -> AnswerStream[Message]:
-        """The paths that differ from the image, as JSON whose bytes are in `.data`. GET /containers/{id}/changes"""
+        """Stream the paths that differ from the image, as JSON bytes in `.data`. GET /containers/{id}/changes"""
         return raw_stream(lambda: self._connection.open("GET", f"{self._path}/changes"))
 
     def get_archive(self, path: str) -> AnswerStream[Message]:
-        """A file or directory as a tar archive, whose bytes are in `.data`. GET /containers/{id}/archive"""
+        """Stream a file or directory as a tar archive, with the bytes in `.data`. GET /containers/{id}/archive"""
         params = {"path": path}
         return raw_stream(lambda: self._connection.open("GET", f"{self._path}/archive", params=params))
 

@@ -1,15 +1,15 @@
 """The errors of the Docker client.
 
-DockerError                 the engine answered with an error status
-├── DockerAnswerError       the answer does not conform to the API (status 502, bad gateway)
-└── DockerConnectionError   there was no answer, or the connection broke (status 900, as in aiodocker)
+DockerError                 the engine responded with an error status
+├── DockerAnswerError       the response does not conform to the API (status 502, bad gateway)
+└── DockerConnectionError   there was no response, or the connection broke (status 900, as in aiodocker)
 """
 
 from __future__ import annotations
 
 
 class DockerError(Exception):
-    """An error answer: its HTTP `status` and the engine's `message`."""
+    """An error response, with its HTTP `status` and the engine's `message`."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(status, message)
@@ -21,7 +21,7 @@ class DockerError(Exception):
 
 
 class DockerAnswerError(DockerError):
-    """The engine's answer does not conform to the API; the message names the place."""
+    """The engine's response does not conform to the API. The message says which part is invalid."""
 
     def __init__(self, message: str) -> None:
         super().__init__(502, f"invalid response from the engine: {message}")

@@ -1,4 +1,4 @@
-"""`docker.events`."""
+"""The event stream of Docker's API, available as `docker.events`."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ class DockerEvents:
         until: float | str | None = None,
         filters: Mapping[str, Sequence[str]] | None = None,
     ) -> AnswerStream[dict[str, Any]]:
-        """Events as they happen: `async with docker.events.subscribe() as events: await events.get()`.
+        """Subscribe to live events: `async with docker.events.subscribe() as events: await events.get()`.
 
-        The engine answers before it has subscribed the client. To miss no event, pass `since`, a time of the engine's
+        The engine responds before it has subscribed the client. To miss no event, pass `since`, a time on the engine's
         own clock. Times are Unix seconds. GET /events
         """
         params = {"since": since, "until": until, "filters": filters}

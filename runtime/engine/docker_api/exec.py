@@ -1,4 +1,4 @@
-"""`container.exec()`, and the bidirectional streams of exec and attach."""
+"""The exec endpoints of Docker's API (`container.exec()`), and the bidirectional streams of exec and attach."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Stream:
             raise DockerConnectionError(f"the exec's connection broke: {error}") from error
 
     async def read_out(self) -> Message | None:
-        """The next chunk of output; None at the end."""
+        """Return the next chunk of output, or None at the end."""
         network = await self._open()
         while not self._ready:
             try:
@@ -69,7 +69,7 @@ class Stream:
         return self._ready.pop(0)
 
     async def read_batch(self) -> list[Message]:
-        """The next chunks of output, as many as have arrived; none at the end."""
+        """Wait for output and return all chunks that have arrived, or an empty list at the end."""
         first = await self.read_out()
         ready, self._ready = self._ready, []
         return [] if first is None else [first, *ready]
@@ -95,7 +95,7 @@ class Exec:
         self._tty = tty
 
     async def inspect(self) -> dict[str, Any]:
-        """`Running`, `ExitCode`, `Pid`. GET /exec/{id}/json"""
+        """Return the command's state, including `Running`, `ExitCode` and `Pid`. GET /exec/{id}/json"""
         return await self._connection.json(dict[str, Any], "GET", f"/exec/{self.id}/json")
 
     async def resize(self, *, h: int, w: int) -> None:

@@ -1,4 +1,4 @@
-"""`docker.images`."""
+"""The image and build endpoints of Docker's API, available as `docker.images`."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ class DockerImages:
         self._connection = connection
 
     async def list(self, **params: Any) -> builtins.list[dict[str, Any]]:
-        """Images; `all`, `filters`, `digests`. GET /images/json"""
+        """List images. `params` may have `all`, `filters` and `digests`. GET /images/json"""
         return await self._connection.json(builtins.list[dict[str, Any]], "GET", "/images/json", params=params)
 
     async def inspect(self, name: str) -> dict[str, Any]:
-        """All details of an image. GET /images/{name}/json"""
+        """Return all details of an image. GET /images/{name}/json"""
         return await self._connection.json(dict[str, Any], "GET", f"/images/{_quoted(name)}/json")
 
     async def history(self, name: str) -> builtins.list[dict[str, Any]]:
-        """The image's layers. GET /images/{name}/history"""
+        """Return the image's build history, with its layers. GET /images/{name}/history"""
         return await self._connection.json(builtins.list[dict[str, Any]], "GET", f"/images/{_quoted(name)}/history")
 
     async def distribution(self, name: str, *, auth: Mapping[str, str] | None = None) -> dict[str, Any]:
-        """The image in its registry: `Descriptor` and `Platforms`. GET /distribution/{name}/json"""
+        """Look up the image's `Descriptor` and `Platforms` in its registry. GET /distribution/{name}/json"""
         return await self._connection.json(
             dict[str, Any], "GET", f"/distribution/{_quoted(name)}/json", headers=_registry_auth(auth)
         )
@@ -93,9 +93,10 @@ class DockerImages:
         )
 
     async def open_session(self, session_id: str, *, method: str, shared_key: str) -> tuple[Answer, NetworkStream]:
-        """Open the connection on which BuildKit calls the client of a build. The caller closes it.
+        """Open a BuildKit session, the connection on which BuildKit calls back to the client during a build.
 
-        BuildKit fetches files only by an announced `method`, into the copy that it keeps for `shared_key`.
+        The caller must close it. BuildKit fetches files only through the gRPC `method` announced here, into the copy of
+        the context that it keeps for `shared_key`.
         POST /session
         """
         exposed = {"Uuid": session_id, "Grpc-Method": method, "Sharedkey": shared_key}
@@ -103,7 +104,7 @@ class DockerImages:
         return await self._connection.upgrade("/session", headers=headers)
 
     async def prune_builds(self, **params: Any) -> dict[str, Any]:
-        """Delete the builder's cache, as far as no build uses it. POST /build/prune"""
+        """Delete the build cache that no running build uses. POST /build/prune"""
         return await self._connection.json(dict[str, Any], "POST", "/build/prune", params=params, timeout_s=None)
 
     def import_image(self, data: bytes | AsyncIterator[bytes]) -> AnswerStream[dict[str, Any]]:
@@ -112,12 +113,15 @@ class DockerImages:
         return json_stream(lambda: self._connection.open("POST", "/images/load", content=data, headers=headers))
 
     def export_image(self, name: str) -> AnswerStream[Message]:
-        """An archive for `import_image`, whose bytes are in `.data`. GET /images/{name}/get"""
+        """Stream an image as an archive for `import_image`, with the bytes in `.data`. GET /images/{name}/get"""
         return raw_stream(lambda: self._connection.open("GET", f"/images/{_quoted(name)}/get"))
 
 
 def _podman_options(name: str) -> dict[str, bool]:
-    """Docker uses HTTP for registries on loopback by itself, and ignores this parameter."""
+    """Return the parameter that lets Podman use plain HTTP for a loopback registry.
+
+    Docker does that by default, and ignores this parameter.
+    """
     return {"tlsVerify": False} if name.startswith("127.") else {}
 
 

@@ -1,4 +1,4 @@
-"""Finds the engine that is installed on this machine, and its socket."""
+"""Detect whether Docker or Podman is installed on this machine, and find its socket."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Literal
 
 DOCKER_SOCKET = "/var/run/docker.sock"
 PODMAN_SOCKET = "/run/podman/podman.sock"
-"""Root's, which the systemd unit `podman.socket` opens."""
+"""The socket of rootful Podman, opened by the systemd unit `podman.socket`."""
 
 
 def find_installed_engine() -> Literal["docker", "podman"] | None:
-    """Return the engine whose program this machine has, whether it runs or not. Docker wins over Podman."""
+    """Return which engine is installed, whether it is running or not. Docker takes precedence over Podman."""
     path = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
     if shutil.which("dockerd", path=path):
         return "docker"
@@ -20,6 +20,6 @@ def find_installed_engine() -> Literal["docker", "podman"] | None:
 
 
 def find_local_host() -> str:
-    """Return the address of Docker's socket; on a machine that has only Podman, root gets Podman's."""
+    """Return the URL of Docker's socket or, for root on a machine that has only Podman, of Podman's socket."""
     is_podman = os.geteuid() == 0 and not os.path.exists(DOCKER_SOCKET) and find_installed_engine() == "podman"
     return f"unix://{PODMAN_SOCKET if is_podman else DOCKER_SOCKET}"

@@ -1,4 +1,4 @@
-"""Parses Docker's multiplexed stream of stdout and stderr, and lines. Pure.
+"""Parse Docker's multiplexed stdout/stderr stream into frames, and byte streams into lines. Does no I/O.
 
 Each frame is a header of 8 bytes (stream number, three zero bytes, payload length as a big-endian uint32)
 and its payload. Source: Engine API, "Attach to a container", stream format.
@@ -27,13 +27,13 @@ class FrameError(ValueError):
 
 
 class FrameParser:
-    """Splits a byte stream, fed in pieces of any size, into frames."""
+    """Splits a byte stream, fed in chunks of any size, into frames."""
 
     def __init__(self) -> None:
         self._buffer = b""
 
     def feed(self, data: bytes) -> list[Message]:
-        """The frames that `data` completes. FrameError."""
+        """Consume `data` and return the frames that it completes. Raises FrameError."""
         messages: list[Message] = []
         start = 0
         buffer = self._buffer + data if self._buffer else data
@@ -63,7 +63,7 @@ class LineParser:
         self._max_bytes = max_bytes
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The lines that `data` completes."""
+        """Consume `data` and return the lines that it completes."""
         self._buffer += data
         *lines, rest = bytes(self._buffer).split(b"\n") if b"\n" in data else (bytes(self._buffer),)
         while len(rest) > self._max_bytes:
@@ -74,6 +74,6 @@ class LineParser:
         return [line.removesuffix(b"\r") for line in lines]
 
     def close(self) -> list[bytes]:
-        """The last line, if it had no line end."""
+        """Flush and return the last line, if it had no line end."""
         rest, self._buffer = bytes(self._buffer), bytearray()
         return [rest] if rest else []

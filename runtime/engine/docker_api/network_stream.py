@@ -1,4 +1,4 @@
-"""The bytes of one connection to the engine."""
+"""A raw byte stream to the Docker engine, over a Unix socket, TCP or TLS."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class BrokenConnection(Exception):
 
 
 class TcpAddress(NamedTuple):
-    """`ssl_context` is None without TLS."""
+    """The TCP address of an engine. `ssl_context` is None if it does not use TLS."""
 
     host: str
     port: int
@@ -28,14 +28,14 @@ class TcpAddress(NamedTuple):
 
 
 class NetworkStream:
-    """One task may read while another writes. Methods raise BrokenConnection."""
+    """One connection to the engine. One task may read while another writes. Methods raise BrokenConnection."""
 
     def __init__(self, stream: ByteStream) -> None:
         self._stream = stream
         self._unread = b""
 
     async def read(self, max_bytes: int, timeout_s: float | None = None) -> bytes:
-        """Return the next bytes; none at the end."""
+        """Return up to `max_bytes`, or empty bytes at the end of the stream."""
         if self._unread:
             data, self._unread = self._unread[:max_bytes], self._unread[max_bytes:]
             return data
@@ -61,7 +61,7 @@ class NetworkStream:
             raise BrokenConnection(_describe(error)) from error
 
     async def write_eof(self) -> None:
-        """End the writing, and leave the reading open. Does nothing over TLS, which has no half-close."""
+        """Close the sending side but keep reading possible. Does nothing over TLS, which has no half-close."""
         if isinstance(self._stream, TLSStream):
             return
         try:
@@ -81,7 +81,7 @@ class NetworkStream:
         return poll
 
     async def aclose(self) -> None:
-        """Close the connection, also in a task that is cancelled."""
+        """Close the connection, even if the calling task is cancelled."""
         with anyio.CancelScope(shield=True):
             await self._stream.aclose()
 
@@ -99,7 +99,7 @@ async def connect(address: str | TcpAddress) -> NetworkStream:
 async def _dial(address: TcpAddress) -> ByteStream:
     if address.ssl_context is None:
         return await anyio.connect_tcp(address.host, address.port)
-    # HTTP marks the end of its messages itself, so many peers close without the last message of TLS.
+    # HTTP delimits its messages itself, so many peers close without sending TLS's close_notify.
     return await anyio.connect_tcp(
         address.host, address.port, ssl_context=address.ssl_context, tls_standard_compatible=False
     )

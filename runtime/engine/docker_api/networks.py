@@ -1,4 +1,4 @@
-"""`docker.networks`."""
+"""The network endpoints of Docker's API, available as `docker.networks`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class DockerNetworks:
         self._connection = connection
 
     async def list(self, *, filters: dict[str, Any] | None = None) -> builtins.list[dict[str, Any]]:
-        """All networks. GET /networks"""
+        """List networks. GET /networks"""
         return await self._connection.json(
             builtins.list[dict[str, Any]], "GET", "/networks", params={"filters": filters}
         )
@@ -32,13 +32,13 @@ class DockerNetworks:
         return await DockerNetwork(self._connection, net_specs).show()
 
     async def get(self, net_specs: str) -> DockerNetwork:
-        """An existing network, by id or name. GET /networks/{id}"""
+        """Fetch an existing network by id or name. GET /networks/{id}"""
         answer = await self._connection.json(Created, "GET", f"/networks/{quote(net_specs, safe='')}")
         return DockerNetwork(self._connection, answer.id)
 
 
 class DockerNetwork:
-    """One network."""
+    """A handle for one network."""
 
     def __init__(self, connection: EngineConnection, id_: str) -> None:
         self._connection = connection
@@ -46,7 +46,7 @@ class DockerNetwork:
         self._path = f"/networks/{quote(id_, safe='')}"
 
     async def show(self) -> dict[str, Any]:
-        """All details of the network. GET /networks/{id}"""
+        """Return all details of the network. GET /networks/{id}"""
         return await self._connection.json(dict[str, Any], "GET", self._path)
 
     async def delete(self) -> None:

@@ -1,7 +1,7 @@
-"""Maps Podman's error answers to the statuses that Docker uses.
+"""Map Podman's error responses to the HTTP statuses that Docker uses.
 
-Podman answers most rejected requests with 500, and gives the reason in the member `cause`: one of the fixed texts in
-its `libpod/define/errors.go` and in containers/storage.
+Podman responds to most rejected requests with 500, and gives the reason in the field `cause`: one of the fixed strings
+in its `libpod/define/errors.go` and in containers/storage.
 """
 
 from __future__ import annotations
@@ -23,6 +23,6 @@ _STATUS_OF_CAUSE: Mapping[str, int] = {
 
 
 def docker_status(status: int, document: object) -> int:
-    """The status with which Docker would answer in this case."""
+    """Return the status that Docker would use for this error response."""
     cause = document.get("cause") if isinstance(document, dict) else None
     return _STATUS_OF_CAUSE.get(cause, status) if status == 500 and isinstance(cause, str) else status

@@ -1,4 +1,7 @@
-"""Reads chunked bodies without h11, which takes 15 µs for each chunk: a log has one chunk per line."""
+"""A fast reader for HTTP chunked bodies that bypasses h11.
+
+h11 takes 15 µs for each chunk, and a container's log has one chunk per line.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkSt
 READ_BYTES = 256 * 1024
 _SIZE_LINE = re.compile(rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?", re.DOTALL)
 SIZE_LINE_BYTES = 1024
-"""The longest line with a chunk's size; it normally has a few bytes."""
+"""The maximum length of a chunk's size line, which normally has only a few bytes."""
 
 
 class ChunkError(ValueError):
@@ -18,7 +21,7 @@ class ChunkError(ValueError):
 
 
 def chunk_size(line: bytes | bytearray) -> int:
-    """The size in the first line of a chunk. Raises ChunkError."""
+    """Parse a chunk's size line. Raises ChunkError."""
     found = _SIZE_LINE.fullmatch(line)
     if found is None:
         raise ChunkError(f"not the size of a chunk: {bytes(line[:32])!r}")
@@ -26,7 +29,7 @@ def chunk_size(line: bytes | bytearray) -> int:
 
 
 class ChunkDecoder:
-    """Decodes the chunked transfer coding (RFC 9112, 7.1), fed in pieces of any size. Pure.
+    """An incremental decoder for the chunked transfer coding (RFC 9112, 7.1). Does no I/O.
 
     `ended` is true after the last chunk.
     """
@@ -37,11 +40,11 @@ class ChunkDecoder:
 
     @property
     def rest(self) -> bytes:
-        """After the end: the last chunk, which is empty, and what came after it."""
+        """The undecoded bytes once the body has ended: the empty final chunk and anything after it."""
         return self._buffer
 
     def feed(self, data: bytes) -> bytes:
-        """The contents of the chunks that `data` completes. Raises ChunkError."""
+        """Consume `data` and return the contents of the chunks that it completes. Raises ChunkError."""
         buffer = self._buffer + data if self._buffer else data
         parts: list[bytes] = []
         start = 0
@@ -62,7 +65,7 @@ class ChunkDecoder:
 
 
 class RawBody(AsyncIterator[bytes]):
-    """A chunked body, which begins with the next byte of `stream`.
+    """An iterator over the contents of a chunked body that starts at the next byte of `stream`.
 
     Raises BrokenConnection, also if the connection ends before the last chunk.
     """

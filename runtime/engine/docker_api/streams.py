@@ -1,4 +1,4 @@
-"""Streamed answers: bytes, JSON documents and frames, as they arrive."""
+"""Iterate over streaming responses of Docker's API as raw bytes, JSON documents or stdout/stderr frames."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ Opener = Callable[[], Awaitable[Answer]]
 
 
 class AnswerStream(Generic[Item]):
-    """A streamed answer, as an async context manager and iterator over its items.
+    """A streaming response, usable as an async context manager and as an iterator over its items.
 
-    The request is sent on entering the context, or else for the first item. Both raise DockerError, or
+    The request is sent on entering the context, or else when the first item is requested. Both raise DockerError, or
     DockerConnectionError if the connection breaks. `raw` is as in `Answer.chunks`.
     """
 
@@ -65,7 +65,7 @@ class AnswerStream(Generic[Item]):
         return items
 
     async def get(self) -> Item | None:
-        """The next item; None at the end. As `get` of aiodocker's subscriber."""
+        """Return the next item, or None at the end, like `get` of aiodocker's subscriber."""
         return await anext(self, None)
 
     async def aclose(self) -> None:
@@ -103,7 +103,10 @@ class AnswerStream(Generic[Item]):
 
 
 def json_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[dict[str, Any]]:
-    """JSON documents, one per line. A document with an error, as after a failed pull, is raised as DockerError(500)."""
+    """Return a stream of JSON documents, one per line.
+
+    A document that reports an error, as after a failed pull, is raised as DockerError(500).
+    """
     lines = LineParser()
 
     def decode(chunk: bytes) -> list[dict[str, Any]]:
@@ -117,7 +120,7 @@ def json_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[dict[str, 
 
 
 def _find_error(document: dict[str, Any]) -> str | None:
-    """The field `error` is deprecated since API 1.48, in favour of `errorDetail`."""
+    """Return a document's error message, or None. Since API 1.48, `error` is deprecated for `errorDetail`."""
     detail, error = document.get("errorDetail"), document.get("error")
     if isinstance(error, str):
         return error
@@ -127,11 +130,11 @@ def _find_error(document: dict[str, Any]) -> str | None:
 
 
 def frame_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[Message]:
-    """Multiplexed stdout and stderr."""
+    """Return a stream of multiplexed stdout and stderr frames."""
     frames = FrameParser()
     return AnswerStream(opener, frames.feed, lambda: frames.pending, raw=raw)
 
 
 def raw_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[Message]:
-    """Bytes without frames: a tty's output or an archive. Each chunk is a message of stdout."""
+    """Return a stream of unframed bytes, such as tty output or an archive. Each chunk becomes a stdout message."""
     return AnswerStream(opener, lambda chunk: [Message(1, chunk)], lambda: False, raw=raw)

@@ -1,4 +1,4 @@
-"""Parses the engine's times, which are in RFC 3339 with nanoseconds."""
+"""Parse the Docker engine's timestamps, which are in RFC 3339 format with nanoseconds."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ _RFC3339 = re.compile(r"(\d{4})-(\d\d)-(\d\d)[Tt ](\d\d):(\d\d):(\d\d)(\.\d+)?(?
 
 
 def unix_seconds(text: str) -> float | None:
-    """Unix seconds; None for the engine's zero time in year 1, which means never. Raises ValueError."""
+    """Convert a timestamp to Unix seconds. Raises ValueError.
+
+    Returns None for the engine's zero time in year 1, which means never.
+    """
     match = _RFC3339.fullmatch(text)
     if match is None:
         raise ValueError(f"not a time: {text!r}")

@@ -1,4 +1,4 @@
-"""`docker.volumes`."""
+"""The volume endpoints of Docker's API, available as `docker.volumes`."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ class DockerVolumes:
         self._connection = connection
 
     async def list(self, *, filters: dict[str, Any] | None = None) -> dict[str, Any]:
-        """`Volumes` and `Warnings`. GET /volumes"""
+        """List volumes. The result has the keys `Volumes` and `Warnings`. GET /volumes"""
         return await self._connection.json(dict[str, Any], "GET", "/volumes", params={"filters": filters})
 
     async def get(self, name: str) -> DockerVolume:
-        """An existing volume. GET /volumes/{name}"""
+        """Fetch an existing volume by name. GET /volumes/{name}"""
         volume = DockerVolume(self._connection, name)
         await volume.show()
         return volume
@@ -32,7 +32,7 @@ class DockerVolumes:
 
 
 class DockerVolume:
-    """One volume."""
+    """A handle for one volume."""
 
     def __init__(self, connection: EngineConnection, name: str) -> None:
         self._connection = connection
@@ -40,7 +40,7 @@ class DockerVolume:
         self._path = f"/volumes/{quote(name, safe='')}"
 
     async def show(self) -> dict[str, Any]:
-        """All details of the volume. GET /volumes/{name}"""
+        """Return all details of the volume. GET /volumes/{name}"""
         return await self._connection.json(dict[str, Any], "GET", self._path)
 
     async def delete(self, *, force: bool = False) -> None:

@@ -1,4 +1,7 @@
-"""Derives a task's argv, environment and user from its spec. Pure, except that it reads the user database."""
+"""Derive the argv, environment and user of an embedded-engine task (a plain process) from its container spec.
+
+The only I/O is reading the system's user database.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class UserIds(Struct, frozen=True):
 
 
 def task_argv(spec: ContainerSpec) -> tuple[str, ...]:
-    """The program to run and its arguments. Raises InvalidSpec if the spec has no command."""
+    """Return the program to run and its arguments. Raises InvalidSpec if the spec has no command."""
     if spec.command is None and is_builtin(spec.image):
         return (sys.executable, "-S", "-I", _WHOAMI_PROGRAM, *(spec.args or ()))
     if spec.image == HOLDER_IMAGE:
@@ -48,9 +51,10 @@ def task_argv(spec: ContainerSpec) -> tuple[str, ...]:
 
 
 def unsupported(spec: ContainerSpec) -> list[str]:
-    """The settings of `spec` that a process without a root and namespaces of its own cannot have.
+    """Return the names of the settings in `spec` that the embedded engine cannot honor.
 
-    `consensus.model.engine_support` lists the same for the scheduler.
+    They would need a separate root file system or namespaces. `consensus.model.engine_support` has the same list for
+    the scheduler.
     """
     lacking = [name for name in _UNSUPPORTED if getattr(spec, name)]
     return [*lacking, "network_mode none"] if spec.network == "none" else lacking
@@ -59,10 +63,11 @@ def unsupported(spec: ContainerSpec) -> list[str]:
 def task_env(
     spec: ContainerSpec, *, address: str, port_map: Mapping[int, int], root: Path, volumes: Mapping[str, Path]
 ) -> dict[str, str]:
-    """The task's whole environment, without any variable of the daemon. The spec's variables take precedence.
+    """Return the task's complete environment. Nothing is inherited from the daemon.
 
-    PORT is the port to listen on for the spec's first port, and HIVEMIND_PORT_<container_port> that for each of them.
-    HIVEMIND_VOLUME_<NAME> is the directory of a volume, by the user's name of the volume and by the engine's.
+    The spec's variables take precedence. HIVEMIND_PORT_<container_port> is the actual port to listen on for each of the
+    spec's ports, and PORT is that of the first. HIVEMIND_VOLUME_<NAME> is a volume's directory, set for both the user's
+    and the engine's name of the volume.
     """
     env = {
         "PATH": _PATH,
@@ -81,7 +86,7 @@ def task_env(
 
 
 def inside(root: Path, target: str) -> Path:
-    """The path under the task's root for an absolute path in a container. InvalidSpec for `/` and paths with `..`."""
+    """Map an absolute container path to a path under the task's root. Raises InvalidSpec for `/` or `..`."""
     parts = [part for part in PurePosixPath(target).parts if part != "/"]
     if not parts or ".." in parts:
         raise InvalidSpec(f"not a path inside a container: {target!r}")
@@ -89,7 +94,7 @@ def inside(root: Path, target: str) -> Path:
 
 
 def group_ids(groups: Iterable[str]) -> tuple[int, ...]:
-    """Parse names and numbers of groups. Raises InvalidSpec for unknown names."""
+    """Resolve group names and numbers to group ids. Raises InvalidSpec for unknown names."""
     return tuple(map(_group_id, groups))
 
 

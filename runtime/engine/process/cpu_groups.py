@@ -1,4 +1,4 @@
-"""CPU limits by control groups, if the daemon may create them, which mostly takes root.
+"""Enforce CPU limits on the embedded engine's tasks with cgroups. Creating them usually requires root.
 
 Source: Linux admin guide, cgroup-v2 ("cpu.max") and scheduler/sched-bwc (v1, "cpu.cfs_quota_us").
 """
@@ -17,7 +17,7 @@ _log = structlog.get_logger()
 
 
 class CpuGroups:
-    """Creates a group for each task with a limit, under the group `hivemind`."""
+    """Manages a cgroup, under the parent `hivemind`, for each task that has a CPU limit."""
 
     def __init__(self, root: Path = Path("/sys/fs/cgroup")) -> None:
         self._root = root

@@ -1,4 +1,4 @@
-"""Implements the engine interface with processes of this machine."""
+"""The implementation of the `Engine` interface that runs tasks as plain processes on this machine."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ from runtime.engine.reserve import Limits, Reserve
 from runtime.engine.sub_directories import make_sub_directory
 
 _MANY_MOUNTS = 32
-"""From this number on, mounts are linked in a thread: each takes several calls to the file system."""
+"""With this many mounts or more, they are linked in a thread, because each takes several file system calls."""
 _SHIM_PROGRAM = str(Path(__file__).with_name("shim.py"))
 _CANNOT_START_EXIT_CODE = 127
 _STOP_SIGNAL = "SIGTERM"
@@ -81,7 +81,7 @@ class ProcessEngine:
     """An `Engine` that runs tasks as processes of this machine; see the package's docstring for its limits.
 
     Tasks listen at `address`. The engine takes over the tasks that it finds under `data_dir`, which only one engine may
-    use at a time. With `reserve`, all tasks are limited together.
+    use at a time. With `reserve`, the combined resources of all tasks are capped.
     """
 
     def __init__(self, data_dir: Path, *, address: str, reserve: Reserve | None = None) -> None:
@@ -115,7 +115,10 @@ class ProcessEngine:
         )
 
     async def adopt(self) -> None:
-        """Stop tasks that listen at an address that this machine has lost. The agent restarts them at the new one."""
+        """Stop tasks that listen on an IP address that this machine no longer has.
+
+        The agent restarts them on the new address.
+        """
         async with anyio.create_task_group() as stops:
             for task in self._tasks.values():
                 if task.running() and task.has_lost_address:
@@ -123,7 +126,7 @@ class ProcessEngine:
                     stops.start_soon(self.stop, task.engine_id)
 
     async def ping(self) -> None:
-        """Raises EngineUnavailable if the machine has lost the address that tasks listen at."""
+        """Raise EngineUnavailable if the machine no longer has the IP address that tasks listen on."""
         if self._had_address and not has_address(self._address):
             raise EngineUnavailable(
                 f"this machine has lost the address {self._address}, at which its tasks listen: restart the daemon"
@@ -145,7 +148,7 @@ class ProcessEngine:
         return ImageRef(image_id=image, digest=None, architecture=os.uname().machine)
 
     async def look_up(self, image: str, *, login: RegistryLogin | None = None) -> ImageFound | None:
-        """Always None, because there are no images."""
+        """Return None, because the embedded engine has no images."""
         return None
 
     async def check_login(self, login: RegistryLogin) -> None:
@@ -219,7 +222,7 @@ class ProcessEngine:
                 subscription.watch(task.engine_id, started.shim)
 
     def _map_ports(self, task: TaskFiles, others: Sequence[TaskFiles]) -> dict[int, int]:
-        """The port at which the task listens for each container port. `others` keep theirs. Raises EngineBusy."""
+        """Choose the actual listening port for each container port, avoiding those of `others`. Raises EngineBusy."""
         spec, previous = task.spec, task.run
         if spec.network == "host":
             return {port.container_port: port.container_port for port in spec.ports}
@@ -285,7 +288,8 @@ class ProcessEngine:
                 await self._end(started)
             del self._tasks[task.engine_id]
             await anyio.to_thread.run_sync(task.delete)
-            # In this order: with cgroup v2 the task has one group, and the common one must keep its limits.
+            # The order matters: with cgroup v2 the task has a single cgroup, and the shared parent must keep its
+            # limits.
             self._task_groups.forget(task.engine_id)
             self._cpu_groups.forget(task.engine_id)
         self._locks.pop(task.engine_id, None)
@@ -378,7 +382,7 @@ class ProcessEngine:
         workdir: str = "",
         kill_at_end: bool = False,
     ) -> AsyncIterator[ProcessExec]:
-        """The command is always killed at the end."""
+        """Implement `Engine.exec_stream`. The command is always killed on exit, regardless of `kill_at_end`."""
         run = self._current_run(engine_id)
         if workdir:
             root = self._task(engine_id).root
@@ -404,7 +408,7 @@ class ProcessEngine:
             yield pieces
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
-        """A task has no image, and so no layer."""
+        """Return no changes, because a task has no image to differ from."""
         self._task(engine_id)
         return {}
 
@@ -430,7 +434,7 @@ class ProcessEngine:
 
     @property
     def sub_paths_can_escape(self) -> bool:
-        # Its commands reach all paths of the node anyway, so members run none here unless the node trusts them.
+        # Tasks can reach every host path anyway, so namespace members cannot run any here unless the node trusts them.
         return False
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:

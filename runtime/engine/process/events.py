@@ -1,4 +1,4 @@
-"""The event stream: the engine's own actions, and exits, of which the kernel notifies us."""
+"""The embedded engine's event stream: its own actions on tasks, and task exits reported by the kernel."""
 
 from __future__ import annotations
 

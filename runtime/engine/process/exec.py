@@ -1,4 +1,4 @@
-"""Runs commands beside a running task, with its working directory, environment and user."""
+"""The embedded engine's `exec`: run a command with a running task's working directory, environment and user."""
 
 from __future__ import annotations
 
@@ -38,12 +38,18 @@ if tty:
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 os.execvp(command[0], command)
 """
-"""Runs a command with an OOM score, and with the tty as its controlling terminal, for job control and Ctrl-C. A
-`preexec_fn` could do this, but is not safe in a process with threads."""
+"""A launcher script that sets a command's OOM score and makes the tty its controlling terminal.
+
+The controlling terminal is needed for job control and Ctrl-C. A `preexec_fn` could do this, but is not safe in a
+process with threads.
+"""
 
 
 def _as_task(run: TaskRun, command: Sequence[str], env: Mapping[str, str], *, tty: bool) -> list[str]:
-    """`command` with the OOM score of tasks. Raises FileNotFoundError if it has no tty and its program is missing."""
+    """Wrap `command` in a launcher that gives it the same OOM score as tasks.
+
+    Without a tty, raises FileNotFoundError if the program is missing.
+    """
     score = oom_scores.task_score()
     with_python = [sys.executable, "-S", "-I", "-c", _LAUNCHER, str(score), "tty" if tty else "", *command]
     if tty:
@@ -126,7 +132,7 @@ class ProcessExec:
             self._stdin_fd = None
 
     async def receive(self) -> tuple[LogStreamName, bytes]:
-        """The next chunk of output; `("stdout", b"")` at the end."""
+        """Return the next chunk of output, or `("stdout", b"")` at the end."""
         while self._outputs:
             await anyio.wait_readable(self._epoll.fileno())
             for fd, _ in self._epoll.poll(0, 1):
@@ -151,7 +157,10 @@ class ProcessExec:
             fcntl.ioctl(self._stdin_fd, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     async def exit_code(self) -> int | None:
-        """The exit code; None while the command runs. After the end of the output, this waits up to 2 s for it."""
+        """Return the exit code, or None while the command is running.
+
+        Once the output has ended, this waits up to 2 s for the command to exit.
+        """
         if not self._outputs and self._process.poll() is None:
             with anyio.move_on_after(_EXIT_AFTER_EOF_S):
                 await self.wait()

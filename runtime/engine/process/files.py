@@ -1,7 +1,7 @@
-"""Copies files into and out of a task's directory, with the rights of the task's user.
+"""Copy files into and out of an embedded-engine task's directory, with the permissions of the task's user.
 
-A task sees the file system of its machine, but its own files and the volumes that it mounts are below its directory:
-``/data`` here is ``data`` there.
+A task sees the host's file system, but its own files and mounted volumes are under its task directory. So the container
+path ``/data`` maps to ``data`` in that directory.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _MESSAGE_BYTES = 300
 
 @asynccontextmanager
 async def packed(run: TaskRun, root: Path, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-    """A tar archive of a file or directory, which has its name there. Raises NoSuchFile, InvalidSpec."""
+    """Stream a file or directory as a tar archive, under its base name. Raises NoSuchFile or InvalidSpec."""
     place = _place(root, path)
     if not place.is_symlink() and not place.exists():
         raise NoSuchFile(f"{path}: no such file or directory")
@@ -69,7 +69,7 @@ async def _tar(run: TaskRun, argv: list[str]) -> AsyncIterator[ProcessExec]:
 
 
 class _Output(AsyncIterator[bytes]):
-    """The output of the program. Raises InvalidSpec at its end if it has failed."""
+    """An iterator over the stdout of `tar`. Raises InvalidSpec at the end if `tar` failed."""
 
     def __init__(self, tar: ProcessExec, path: str) -> None:
         self._tar = tar

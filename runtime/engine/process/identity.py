@@ -1,4 +1,4 @@
-"""Identifies processes that are not children of the daemon, and waits for their exit."""
+"""Identify processes that are not children of the daemon, despite pid reuse, and wait for them to exit."""
 
 from __future__ import annotations
 
@@ -14,14 +14,17 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class ProcessIdentity(Struct, frozen=True):
-    """A pid with the process's start time, in clock ticks since the boot `boot_id`. So a reused pid is recognized."""
+    """A pid together with the process's start time, so that a reused pid can be recognized.
+
+    The start time is in clock ticks since the boot `boot_id`.
+    """
 
     pid: int
     start_ticks: int
     boot_id: str
 
     def alive(self) -> bool:
-        """Whether the process still runs. Zombies do not."""
+        """Return whether the process is still running. A zombie counts as exited."""
         try:
             stat = Path(f"/proc/{self.pid}/stat").read_bytes()
         except (FileNotFoundError, ProcessLookupError):
@@ -39,7 +42,10 @@ class ProcessIdentity(Struct, frozen=True):
         return _BOOT_ID.read_text().strip() == self.boot_id
 
     def open(self) -> int | None:
-        """A pidfd, which becomes readable when the process exits; None if it has exited. The caller closes it."""
+        """Open a pidfd that becomes readable when the process exits, or return None if it has already exited.
+
+        The caller must close it.
+        """
         try:
             fd = open_pidfd(self.pid)
         except ProcessLookupError:

@@ -1,4 +1,8 @@
-"""Reads the log of a task: numbered files with records `<unix seconds> <o|e> <text>`, which the shim writes."""
+"""Read the log of an embedded-engine task.
+
+The log consists of numbered files with records `<unix seconds> <o|e> <text>`. They are written by the shim, the process
+that supervises the task.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ _FOLLOW_INTERVAL_S = 0.1
 
 
 def parse_record(record: bytes) -> LogLine | None:
-    """Parse a record; None if it is incomplete, because of a crash or a full disk."""
+    """Parse a log record. Returns None if a crash or a full disk left it incomplete."""
     timestamp, _, rest = record.partition(b" ")
     tag, _, text = rest.partition(b" ")
     try:
@@ -31,7 +35,7 @@ def parse_record(record: bytes) -> LogLine | None:
 
 
 def record_of(line: LogLine) -> bytes:
-    """The record of a line, including the newline; the inverse of `parse_record`."""
+    """Encode a log line as a record, including the newline. The inverse of `parse_record`."""
     return b"%a %s %s\n" % (line.timestamp_s, b"o" if line.stream == "stdout" else b"e", line.text)
 
 
@@ -47,7 +51,7 @@ class LogReader:
         self._missed = False
 
     def read(self) -> LogLines:
-        """The next lines, about 256 KiB at most; empty if there are no more yet."""
+        """Return the next lines, up to about 256 KiB, or an empty list if there are no more yet."""
         while True:
             if not (numbers := self._numbers()):
                 return []
@@ -91,8 +95,10 @@ class LogReader:
 
 
 class LogIterator(AsyncIterator[LogLines]):
-    """The requested lines. The iteration ends at `until_s`, or at the end of the log; with `follow`, when the task
-    exits."""
+    """An async iterator over the requested part of a task's log, in batches of lines.
+
+    It ends at `until_s` or at the end of the log. With `follow`, it continues until the task exits.
+    """
 
     def __init__(
         self,
@@ -128,7 +134,7 @@ class LogIterator(AsyncIterator[LogLines]):
         return ready
 
     def _fill(self) -> bool:
-        """Read more lines. False if there were no new ones."""
+        """Read more lines into the buffer. Returns False if there were no new lines."""
         if self._tail is None:
             lines = self._reader.read()
             self._ready += self._wanted(lines)

@@ -1,4 +1,7 @@
-"""Measures a task's CPU, memory and disk use, summed over its processes. psutil runs in worker threads."""
+"""Measure an embedded-engine task's CPU, memory and disk I/O, summed over its processes.
+
+The psutil calls run in worker threads.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _OLDEST_S = 60.0
 
 
 class Usage(Struct, frozen=True):
-    """The use of a process tree at `at_s`, in seconds of the monotonic clock."""
+    """The resource usage of a process tree at the monotonic time `at_s`."""
 
     at_s: float
     cpu_s: float
@@ -27,7 +30,10 @@ class Usage(Struct, frozen=True):
 
 
 def tree_usage(shim_pid: int) -> Usage:
-    """The use of all processes below the shim. Memory shared by several processes counts several times."""
+    """Sum the usage of all descendants of the task's supervisor (the shim).
+
+    Memory that several processes share is counted once for each.
+    """
     cpu_s, memory_bytes, read_bytes, write_bytes = 0.0, 0, 0, 0
     try:
         processes = psutil.Process(shim_pid).children(recursive=True)
@@ -54,7 +60,7 @@ class UsageMeter:
         self._last: dict[int, Usage] = {}
 
     async def sample(self, shim_pid: int, memory_limit_bytes: int | None) -> ContainerStats:
-        """One sample. Network use is unknown, because tasks share the machine's network."""
+        """Return one statistics sample. Network usage is unknown, because tasks share the host's network."""
         before = self._last.get(shim_pid)
         if before is None or not _FIRST_INTERVAL_S <= time.monotonic() - before.at_s <= _OLDEST_S:
             before = await anyio.to_thread.run_sync(tree_usage, shim_pid)
@@ -75,6 +81,6 @@ class UsageMeter:
         )
 
     async def cpu_time(self, shim_pid: int) -> CpuTime:
-        """The CPU time that the task has used so far."""
+        """Return the CPU time that the task has used so far."""
         usage = await anyio.to_thread.run_sync(tree_usage, shim_pid)
         return CpuTime(time.time(), usage.cpu_s)

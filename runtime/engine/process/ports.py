@@ -1,4 +1,4 @@
-"""Finds free ports at the node's address."""
+"""Find free host ports for the embedded engine's tasks, which all listen on the node's own IP address."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from runtime.engine.errors import EngineBusy
 
 MANY_PORTS = 32
 _FOR_MANY = range(65535, 60999, -1), range(32767, 9999, -1), range(60999, 32767, -1)
-"""Where a task with many ports gets them. Linux's default range of ephemeral ports comes last."""
+"""The port ranges for a task with many ports, in order of preference. Linux's default ephemeral range is last."""
 _ATTEMPTS = 20
 _KINDS: Mapping[PortProtocol, socket.SocketKind] = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
@@ -19,7 +19,7 @@ _KINDS: Mapping[PortProtocol, socket.SocketKind] = {"tcp": socket.SOCK_STREAM, "
 def free_ports(
     address: str, ports: Sequence[ContainerPort], previous: Mapping[int, int], given: Iterable[int] = ()
 ) -> dict[int, int]:
-    """Map each container port to a free port at `address`, and to its previous port if that is free.
+    """Map each container port to a free port at `address`, preferring the port that it had before.
 
     The ports are not reserved until the task binds them. If another program binds one first, the task exits, and gets
     other ports at its restart. `given` are the ports of other tasks, which they may not have bound yet. Blocks.
@@ -31,7 +31,7 @@ def free_ports(
     for port in ports:
         wanted.setdefault(port.container_port, []).append(port.protocol)
     used = {*given, *(port.host_port for port in ports)}
-    # The kernel's choices would use up the source ports of all connections of this machine.
+    # Letting the kernel choose so many ports would use up the ephemeral source ports of the whole machine.
     many = chain(*_FOR_MANY) if len(wanted) >= MANY_PORTS else None
     chosen: dict[int, int] = {}
     for container_port, protocols in wanted.items():
@@ -48,12 +48,12 @@ def free_ports(
 
 
 def has_address(address: str) -> bool:
-    """Whether this machine has the address now."""
+    """Return whether this machine currently has the IP address."""
     return _bindable(address, 0, ("tcp",)) is not None
 
 
 def _bindable(address: str, port: int, protocols: Sequence[PortProtocol]) -> int | None:
-    """`port`, or any port if it is 0, if it is free for all `protocols`; otherwise None."""
+    """Return `port` if it can be bound for all `protocols`, otherwise None. For port 0, the kernel chooses one."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     for protocol in protocols:
         with socket.socket(family, _KINDS[protocol]) as probe:

@@ -32,8 +32,10 @@ PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 WATCH_INTERVAL_S = 0.1
 CHECK_INTERVAL_FACTOR = 20
-"""A check that takes t seconds is followed by the next after at least this many times t. Checks are slow for tasks with
-thousands of threads or much shared memory."""
+"""The interval between limit checks is at least this multiple of a check's duration.
+
+Checks are slow for tasks with thousands of threads or much shared memory.
+"""
 DRAIN_S = 1.0
 READ_BYTES = 65536
 MAX_RECORD_BYTES = 1024 * 1024
@@ -43,7 +45,7 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 def identity(pid: int) -> dict[str, Any]:
-    """A pid with its start time, which tells it from later processes with the same pid."""
+    """Return a pid with its start time, which distinguishes it from later processes with the same pid."""
     # Under QEMU's user-mode emulation, a process reads a made-up start time in its own /proc/PID/stat.
     with open(f"/proc/{pid}/task/{pid}/stat", "rb") as file:
         start_ticks = int(file.read().rpartition(b")")[2].split()[19])
@@ -59,7 +61,7 @@ def write_json(path: str, document: Mapping[str, Any]) -> None:
 
 
 def descendants(pid: int) -> list[int]:
-    """All running processes below `pid`."""
+    """Return the pids of all running descendants of `pid`."""
     if not os.path.exists(f"/proc/{pid}/task/{pid}/children"):
         return descendants_by_parents(pid)
     below: list[int] = []
@@ -72,7 +74,7 @@ def descendants(pid: int) -> list[int]:
 
 
 def children_of(pid: int) -> list[int]:
-    """The children of a process. /proc lists those of each thread separately (proc_pid_task(5))."""
+    """Return the children of a process. /proc lists each thread's children separately (proc_pid_task(5))."""
     children: list[int] = []
     try:
         threads = os.listdir(f"/proc/{pid}/task")
@@ -88,7 +90,7 @@ def children_of(pid: int) -> list[int]:
 
 
 def descendants_by_parents(pid: int) -> list[int]:
-    """As `descendants`, for kernels without lists of children (CONFIG_PROC_CHILDREN): reads all processes."""
+    """Like `descendants`, but by scanning all processes, for kernels without CONFIG_PROC_CHILDREN."""
     children: dict[int, list[int]] = {}
     for name in filter(str.isdecimal, os.listdir("/proc")):
         try:
@@ -104,7 +106,7 @@ def descendants_by_parents(pid: int) -> list[int]:
 
 
 def resident_bytes(pids: Iterable[int]) -> int:
-    """The resident memory of the processes. Shared pages count for each process."""
+    """Return the total resident memory of the processes, counting shared pages once for each process."""
     total = 0
     for pid in pids:
         try:
@@ -116,15 +118,15 @@ def resident_bytes(pids: Iterable[int]) -> int:
 
 
 def is_over(pids: Sequence[int], limit_bytes: int) -> bool:
-    """Whether the processes use more memory than the limit. Pages that they share, as after a fork, count once.
+    """Return whether the processes exceed the memory limit, counting shared pages (as after a fork) once.
 
-    To find shared pages, the kernel must walk through all pages. So first check the cheap sum, which is never lower.
+    Finding shared pages makes the kernel walk all pages. So the cheap sum, which is never lower, is checked first.
     """
     return resident_bytes(pids) > limit_bytes and sum(map(proportional_bytes, pids)) > limit_bytes
 
 
 def proportional_bytes(pid: int) -> int:
-    """The process's resident memory, with its share of each shared page (Pss in proc_pid_smaps(5))."""
+    """Return the process's resident memory, counting only its share of shared pages (Pss in proc_pid_smaps(5))."""
     try:
         with open(f"/proc/{pid}/smaps_rollup") as file:
             return next((int(line.split()[1]) * 1024 for line in file if line.startswith("Pss:")), 0)
@@ -178,7 +180,7 @@ class Output:
         os.set_blocking(fd, False)
 
     def read(self) -> bool:
-        """Read and log the available data. False at the end of the stream."""
+        """Read and log the available data. Returns False at the end of the stream."""
         try:
             data = os.read(self.fd, READ_BYTES)
         except BlockingIOError:
@@ -203,7 +205,7 @@ class Output:
 
 
 def set_limit(name: str, soft: int, hard: int) -> None:
-    """Set a limit of this process. Raises OSError."""
+    """Set a resource limit (rlimit) of this process. Raises OSError."""
     try:
         resource.setrlimit(LIMIT_NUMBERS.get(name) or getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
     except ValueError as error:
@@ -212,7 +214,7 @@ def set_limit(name: str, soft: int, hard: int) -> None:
 
 
 def try_to_write(path: str, text: str) -> None:
-    """Write to a file of the kernel. A task runs also where the kernel does not offer the setting."""
+    """Write to a kernel file, ignoring errors so that a task still runs if the kernel lacks the setting."""
     try:
         with open(path, "w") as file:
             file.write(text)
@@ -221,7 +223,7 @@ def try_to_write(path: str, text: str) -> None:
 
 
 def oom_kills(path: str) -> int:
-    """How many processes of a control group the kernel has killed for memory; 0 without a file that says it."""
+    """Return a cgroup's count of OOM kills from the events file at `path`, or 0 if that is unavailable."""
     try:
         with open(path) as file:
             return next((int(line.split()[1]) for line in file if line.startswith("oom_kill ")), 0)
@@ -230,7 +232,7 @@ def oom_kills(path: str) -> int:
 
 
 def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int]:
-    """Start the task; returns its pid, and the pipes of its stdout and stderr. OSError if it cannot be started."""
+    """Start the task and return its pid and the pipes of its stdout and stderr. Raises OSError on failure."""
     out_read, out_write = os.pipe()
     err_read, err_write = os.pipe()
     failed_read, failed_write = os.pipe()
@@ -242,7 +244,7 @@ def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int
             os.dup2(out_write, 1)
             os.dup2(err_write, 2)
             os.chdir(run["cwd"])
-            # The shim keeps the daemon's protection, since the task would die with it.
+            # The shim keeps the daemon's protection from the OOM killer, since the task would die with it.
             try_to_write("/proc/self/oom_score_adj", str(run.get("oom_score", 0)))
             for entrance in run.get("entrances", ()):
                 try_to_write(entrance, "0")
@@ -367,7 +369,7 @@ def detach(ready_fd: int) -> None:
 
 
 def wake(number: int, frame: FrameType | None) -> None:
-    """Does nothing. Python writes a signal to the wake-up pipe only if the signal has a handler."""
+    """A no-op signal handler. Python writes a signal to the wake-up pipe only if the signal has a handler."""
 
 
 def shim(folder: str, ready_fd: int) -> None:
@@ -407,9 +409,10 @@ def shim(folder: str, ready_fd: int) -> None:
 
 
 def fill_in(run: dict[str, Any], secrets: dict[str, str]) -> None:
-    """Give `run` its secret variables, and expand its references as `consensus.model.secret_references` does.
+    """Add the secret variables to `run` and expand references to them, as `consensus.model.secret_references` does.
 
-    This program imports nothing of the daemon, and `re` only if there are references.
+    The logic is duplicated because this program imports nothing from the daemon. It imports `re` only if there are
+    references.
     """
 
     def expand(text: str) -> str:

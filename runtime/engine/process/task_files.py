@@ -1,4 +1,8 @@
-"""Reads and writes a task's directory, and derives the task's state from its files."""
+"""Read and write an embedded-engine task's directory, and derive the task's state from its files.
+
+The engine writes spec.json and run.json. The shim, the process that supervises the task, writes shim.json and
+exit.json.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +40,9 @@ class TaskSpec(Struct, frozen=True, kw_only=True):
 class TaskRun(Struct, frozen=True, kw_only=True):
     """The contents of run.json: the process that the shim starts, and its limits.
 
-    `env_file` has more variables, whose values must not be stored here.
-    `groups` are supplementary. `ulimits` has the soft and the hard limit by name; -1 is unlimited.
-    `entrances` and `oom_events` are those of its `TaskGroup`.
+    `env_file` names a file with additional variables, whose secret values must not be stored here. `groups` are
+    supplementary groups. `ulimits` has the soft and the hard limit by name; -1 is unlimited. `entrances` and
+    `oom_events` are the cgroup files from the task's `TaskGroup`.
     """
 
     argv: tuple[str, ...]
@@ -61,7 +65,7 @@ class TaskRun(Struct, frozen=True, kw_only=True):
 
     @property
     def whole_env(self) -> dict[str, str]:
-        """All variables of the process. Raises OSError."""
+        """The process's complete environment, including the secret variables. Raises OSError."""
         return merge_env(self.env, read_env_file(self.env_file))
 
     @property
@@ -138,18 +142,18 @@ class TaskFiles:
         _write(self.folder / "exit.json", end)
 
     def running(self) -> TaskStart | None:
-        """The running processes; None if the task does not run."""
+        """Return the task's running processes, or None if the task is not running."""
         start = self.start
         return start if start is not None and start.shim.alive() else None
 
     @property
     def has_lost_address(self) -> bool:
-        """Whether the machine has lost the address that the task was given to listen at."""
+        """Whether the machine no longer has the IP address that the task was told to listen on."""
         run = self.run
         return run is not None and run.address is not None and not has_address(run.address)
 
     def state(self, address: str) -> ContainerState:
-        """The task's state, by its files and the running processes."""
+        """Derive the task's state from its files and from which processes are alive."""
         start, run = self.start, self.run
         alive = start is not None and start.shim.alive()
         # The shim writes exit.json before it exits, so read the file only after the shim is dead.

@@ -1,4 +1,4 @@
-"""Puts the tasks of the process engine into the control group that keeps the node's reserve."""
+"""Put the embedded engine's tasks under a shared parent cgroup that reserves memory and pids for the node."""
 
 from __future__ import annotations
 
@@ -15,14 +15,23 @@ log = structlog.get_logger()
 
 
 class TaskGroup(Struct, frozen=True):
-    """`entrances`: the files to which a process writes 0 to enter the group. `oom_events`: the file with `oom_kill`."""
+    """The control files of one task's cgroup.
+
+    Attributes:
+        entrances: the `cgroup.procs` files to which a process writes 0 to join the cgroup.
+        oom_events: the file with the `oom_kill` counter.
+    """
 
     entrances: tuple[str, ...] = ()
     oom_events: str = ""
 
 
 def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> Placement:
-    """Tasks must not escape the limits that an operator has set for the daemon and its children."""
+    """Determine whether tasks may be moved out of the daemon's own cgroup.
+
+    They may not if that cgroup or an ancestor has a limit: tasks must not escape the limits that an operator has set
+    for the daemon and its children.
+    """
     for controller in CONTROLLERS:
         with suppress(OSError):
             own = PurePath(cgroups.read_group(controller, daemon_pid))
@@ -33,7 +42,10 @@ def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> Placemen
 
 
 class TaskGroups:
-    """A group for each task, below the common one. Without a `reserve`, or where it cannot be kept, there is none."""
+    """Manages a cgroup for each task, under the shared parent cgroup.
+
+    No cgroups are created if `reserve` is None or cannot be enforced.
+    """
 
     def __init__(self, reserve: Reserve | None) -> None:
         self._reserve = reserve
@@ -43,7 +55,7 @@ class TaskGroups:
         return Limits() if self._reserve is None else await self._reserve.ensure(self._placement)
 
     def create(self, engine_id: str, limits: Limits, *, has_pids_limit: bool) -> TaskGroup:
-        """Create the group of a task. An error is only logged."""
+        """Create a task's cgroup. Errors are logged, not raised."""
         if self._reserve is None or not limits.amounts:
             return TaskGroup()
         cgroups, group = self._reserve.cgroups, f"{GROUP}/{engine_id}"
@@ -60,7 +72,7 @@ class TaskGroups:
         return TaskGroup(tuple(sorted(entrances)), str(events) if "memory" in limits.amounts else "")
 
     def forget(self, engine_id: str) -> None:
-        """Remove the group of a task that has exited."""
+        """Remove the cgroup of a task that has exited."""
         if self._reserve is None:
             return
         for controller in CONTROLLERS:

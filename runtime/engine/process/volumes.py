@@ -1,8 +1,8 @@
-"""Named volumes are directories. All methods block; only `purge` can take long.
+"""Volumes and mounts for the embedded engine, implemented as directories and symbolic links.
 
 Without privileges, a process cannot get a file system of its own. So a mount is a symbolic link at its target under the
 task's root (`root/data` for `/data`), and the volume's path is in HIVEMIND_VOLUME_<NAME>. `read_only` is not enforced,
-and a `tmpfs` is a directory that is emptied before each run.
+and a `tmpfs` is a directory that is emptied before each run. All methods block, but only `purge` can take long.
 """
 
 from __future__ import annotations
@@ -28,11 +28,14 @@ from runtime.trees import remove_tree
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
 _TMPFS_MODE = 0o1777
 _DISCARDED = "..discarded-"
-"""No name begins with a dot, so the folder of a volume that is being created never has this prefix."""
+"""The prefix of directories awaiting deletion.
+
+A volume being created is named with one leading dot. No volume name begins with a dot, so the two cannot be confused.
+"""
 
 
 class VolumeFile(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The contents of volume.json. `bound`: the directory to which `data` is a link, if the volume only leads there."""
+    """The contents of volume.json. For a bind-mounted volume, `bound` is the directory that `data` links to."""
 
     name: str
     labels: Mapping[str, str]
@@ -41,7 +44,7 @@ class VolumeFile(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Volumes:
-    """The volumes under one directory."""
+    """Manages the named volumes stored under one directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -50,7 +53,7 @@ class Volumes:
     def create(
         self, name: str, labels: Mapping[str, str], driver: str, now_s: float, options: Mapping[str, str] = {}
     ) -> VolumeState:
-        """Create a volume, or return the existing one of this name. InvalidSpec."""
+        """Create a volume, or return the existing volume with this name. Raises InvalidSpec."""
         if driver != "local":
             raise InvalidSpec(f"volume {name}: the process engine has no volume driver {driver!r}, only 'local'")
         if "size" in options:
@@ -73,26 +76,25 @@ class Volumes:
         return self._state(folder)
 
     def list(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
-        """The volumes that carry all of `labels`."""
+        """Return the volumes that have all of `labels`."""
         folders = (path for path in sorted(self._folder.iterdir()) if not path.name.startswith("."))
         return [state for _, state in read_entries(folders, self._state) if labels.items() <= state.labels.items()]
 
     def discard(self, name: str) -> None:
-        """Take a volume away at once, which frees its name. `purge` removes the data. VolumeNotFound."""
+        """Remove a volume instantly by renaming it; `purge` deletes the data later. Raises VolumeNotFound."""
         try:
             self._path(name).rename(self._folder / f"{_DISCARDED}{secrets.token_hex(8)}")
         except FileNotFoundError:
             raise VolumeNotFound(f"no volume {name}") from None
 
     def purge(self) -> None:
-        """Remove the data of all discarded volumes. What cannot be removed now is left to the next call."""
+        """Delete the data of all discarded volumes. Anything that cannot be deleted now is left for the next call."""
         for folder in list(self._folder.glob(f"{_DISCARDED}*")):
             with suppress(OSError):
                 remove_tree(folder)
 
     def link(self, root: Path, mounts: Sequence[Mount], now_s: float, owner: UserIds | None) -> Mapping[str, Path]:
-        """Link the mounts into a task's root, and return the path of each volume by its names. Missing volumes are
-        created.
+        """Link the mounts into a task's root, creating missing volumes. Returns the volumes' paths by name.
 
         Raises:
             PathNotFound: a bind mount's source does not exist.
@@ -139,7 +141,7 @@ class Volumes:
         return paths
 
     def _is_shown(self, mount: Mount, target: Path) -> bool:
-        """Return whether an outer mount has the source of `mount` at `target` already."""
+        """Return whether an enclosing mount already exposes the source of `mount` at `target`."""
         if mount.kind == "tmpfs" or target.is_symlink() or not target.exists():
             return False
         source = Path(mount.source) if mount.kind == "bind" else self._path(mount.source) / "data" / mount.sub_path
@@ -180,9 +182,10 @@ def _refuse_hiding(mount: Mount, target: Path) -> None:
 
 
 def _remove_links_before(target: Path, root: Path, linked: set[Path]) -> None:
-    """Remove the symbolic links on the way to `target`, except those to mounts, which are in `linked`.
+    """Remove the symbolic links among the parents of `target`, except the mount links in `linked`.
 
-    The task's user may have made them in an earlier run, so that the daemon would change other files of the machine.
+    The task's user may have planted them in an earlier run, to trick the daemon into changing other files on the
+    machine.
     """
     folder = root
     for part in target.relative_to(root).parts[:-1]:

@@ -1,4 +1,4 @@
-"""Finds the containers that have an address of the overlay. Pure."""
+"""Look up which container or node an IP address of the overlay network belongs to. Does no I/O."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from consensus.store.state import State
 from runtime.network.overlay.plan import gateway
 
 _CACHED_SUBNETS = 16384
-"""A node has at most two: IPv4 and IPv6."""
+"""The size of the cache of parsed subnets. Each node has at most two: IPv4 and IPv6."""
 
 
 def in_overlay(state: State, address: str) -> bool:
-    """Whether an address is in one of the overlay's ranges."""
+    """Return whether an address is in one of the overlay's ranges."""
     overlay = network_of(state)
     return network.in_ranges((*overlay.ranges, *overlay.ranges6), address)
 
 
 def is_resolver(state: State, address: str) -> bool:
-    """Whether the resolver of a node has this address."""
+    """Return whether this is the address of any node's DNS resolver."""
     return any(node.subnet and gateway(node.subnet) == address for node in state.nodes.values())
 
 
@@ -32,12 +32,12 @@ def network_of(state: State) -> Network:
 
 
 def task_at(state: State, address: str) -> Task | None:
-    """The task that has this overlay address."""
+    """Return the task that has this overlay address, or None."""
     return next((task for task in list_nearby_tasks(state, address) if address in task.addresses), None)
 
 
 def list_nearby_tasks(state: State, address: str) -> Iterator[Task]:
-    """The tasks of the node whose subnet has this address."""
+    """Yield the tasks of the node whose subnet contains this address."""
     parsed = ipaddress.ip_address(address)
     for node in state.nodes.values():
         if any(parsed in parsed_subnet(subnet) for subnet in (node.subnet, node.subnet6) if subnet):

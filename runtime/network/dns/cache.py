@@ -1,4 +1,4 @@
-"""Caches of encoded answers, keyed by the bytes of their question. A full cache drops its oldest entry."""
+"""Caches of encoded DNS answers, keyed by the bytes of their question. A full cache drops its oldest entry."""
 
 from __future__ import annotations
 
@@ -20,13 +20,15 @@ _ONE_QUESTION_WITH_EDNS = bytes([0, 1, 0, 0, 0, 0, 0, 1])
 _OPT = bytes([0, 0, 41])
 """An OPT record's name (the root) and type."""
 _OPT_BYTES = 9
-"""An OPT record up to the length of its options."""
+"""The size of an OPT record up to, but not including, the length of its options."""
 
 
 def question_key(query: bytes) -> bytes:
-    """The part of a query that determines the cluster's answer: all but the id and the data of the EDNS options
-    (RFC 6891), which the resolver ignores. Clients send a new cookie option (RFC 7873) with each query, which would
-    otherwise miss the cache."""
+    """Return the cache key of a query: everything except its id and the data of its EDNS options (RFC 6891).
+
+    The resolver ignores those options. Clients send a new cookie option (RFC 7873) with each query, which would
+    otherwise always miss the cache.
+    """
     if query[4:12] != _ONE_QUESTION_WITH_EDNS:
         return query[2:]
     at = _HEADER_BYTES
@@ -37,13 +39,13 @@ def question_key(query: bytes) -> bytes:
 
 
 class ClusterAnswers:
-    """Answers for cluster names. They have no expiry: the server clears them when the state changes."""
+    """The cache of answers for cluster names. Entries never expire: the server clears them when the state changes."""
 
     def __init__(self) -> None:
         self._variants: dict[bytes, list[bytes]] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        """The next variant of the cached answer, without its id; None if there is no such answer."""
+        """Return the cached answer without its id, rotating through its variants, or None on a cache miss."""
         variants = self._variants.get(key)
         if variants is None:
             return None
@@ -61,7 +63,7 @@ class ClusterAnswers:
 
 
 class _ForwardedAnswer(Struct, frozen=True):
-    """`ttls`: the offset and the value in seconds of each TTL in the message."""
+    """A cached upstream answer. `ttls` holds the offset and the value in seconds of each TTL in the message."""
 
     wire: bytes
     ttls: list[tuple[int, int]]
@@ -70,13 +72,13 @@ class _ForwardedAnswer(Struct, frozen=True):
 
 
 class ForwardedAnswers:
-    """Answers of upstream resolvers. Each expires with its shortest TTL, and is returned with its remaining TTLs."""
+    """The cache of upstream answers. Each expires with its shortest TTL, and is returned with its remaining TTLs."""
 
     def __init__(self) -> None:
         self._answers: dict[bytes, _ForwardedAnswer] = {}
 
     def get(self, key: bytes, now_s: float) -> bytes | None:
-        """The cached answer, without its id."""
+        """Return the cached answer without its id, or None if it is missing or expired."""
         answer = self._answers.get(key)
         if answer is None:
             return None
@@ -86,7 +88,7 @@ class ForwardedAnswers:
         return aged(answer.wire, answer.ttls, int(now_s - answer.stored_at_s))[2:]
 
     def put(self, key: bytes, wire: bytes, now_s: float) -> None:
-        """Caches a whole message. Messages that are malformed, truncated or without a TTL above 0 are ignored."""
+        """Cache a complete DNS message, unless it is malformed, truncated, or has no TTL above 0."""
         try:
             found = ttls(wire)
         except ValueError:

@@ -1,4 +1,7 @@
-"""Who asks for a name: the same name can mean different services to different containers. Pure."""
+"""Identify the client of a DNS query, since one name can mean different services to different containers.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,14 @@ from runtime.network.overlay.plan import node_addresses
 
 
 class Client(Struct, frozen=True):
-    """What the answers for a client depend on.
+    """The properties of a DNS client that affect the answers it gets.
 
     Attributes:
-        isolation: None for clients outside of containers, and for containers with the network of their node.
-        neighbours: other namespaces with apps in its networks. Their names follow those of its own namespace.
-        skips_other_tenants: for the first round of a lookup, in which `web.shop` means nothing of another tenant.
+        isolation: the client's network isolation; None outside containers, and for containers on the host network.
+        neighbours: other namespaces that have apps in the client's networks. Their names are searched after those of
+            its own namespace.
+        skips_other_tenants: set for the first pass of a lookup, in which a name such as `web.shop` does not match
+            another tenant's resources.
         task_id: the client's own task, if it is a container.
     """
 
@@ -34,7 +39,7 @@ class Client(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The same names exist for clients with the same key. Their addresses also depend on `task_id`."""
+        """A cache key: clients with the same key see the same names, though the addresses also depend on `task_id`."""
         if self.isolation is None:
             return self.namespace
         return " ".join((self.namespace, "internal" if self.is_internal else "", *sorted(self.isolation.joins)))
@@ -44,7 +49,7 @@ class Client(Struct, frozen=True):
         return self.isolation is not None and self.isolation.internal
 
     def may_reach(self, state: State, specs: Iterable[AppSpec]) -> bool:
-        """Whether the client may connect to replicas of one of `specs`; true without any."""
+        """Return whether the client may connect to replicas of any of `specs`. True if `specs` is empty."""
         own = self.isolation
         others = [state.find_isolation(spec) for spec in specs]
         return own is None or not others or any(other is None or own.may_connect(other) for other in others)
@@ -54,10 +59,10 @@ EVERYBODY = Client()
 
 
 class Clients:
-    """The clients as of one version of the apps and services.
+    """Identifies DNS clients, for one version of the apps and services.
 
     Attributes:
-        alike: whether a name means the same to all of them.
+        alike: whether every name means the same to all clients.
     """
 
     def __init__(self, state: State) -> None:
@@ -70,8 +75,10 @@ class Clients:
         self.alike = not (has_qualified_names or has_networks or is_restricted or has_modes)
 
     def at(self, state: State, address: str) -> Client | None:
-        """The client that has this address. None for a container that has just started, whose address is not in the
-        state yet."""
+        """Return the client that has this IP address.
+
+        Returns None for a container that has just started, whose address is not in the cluster state yet.
+        """
         task = task_at(state, address)
         if task is None:
             of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
@@ -79,12 +86,12 @@ class Clients:
         return self.describe(state, task)
 
     def list_starting(self, state: State, address: str) -> list[Client]:
-        """The different clients that may have got this address without the cluster knowing it yet."""
+        """Return the distinct clients among the starting containers that might own this still unrecorded address."""
         starting = (self.describe(state, task) for task in list_nearby_tasks(state, address) if task.awaits_address)
         return list({client.key: client for client in starting}.values())
 
     def describe(self, state: State, task: Task) -> Client:
-        """Return the client that the containers of `task` are."""
+        """Return the `Client` for the containers of `task`."""
         spec = state.resolve_spec(task)
         near = {state.apps[name].spec.namespace for name in state.find(lookups.BY_NETWORK["apps"], *spec.networks)}
         neighbours = tuple(sorted(near - {spec.namespace}))

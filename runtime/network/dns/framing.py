@@ -1,4 +1,4 @@
-"""DNS messages on a TCP stream: each follows its length in two bytes (RFC 1035 §4.2.2)."""
+"""Send and receive DNS messages on a TCP stream, each prefixed with a two-byte length (RFC 1035 §4.2.2)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ async def send_message(stream: trio.abc.SendStream, message: bytes) -> None:
 
 
 async def receive_message(stream: trio.abc.ReceiveStream) -> bytes | None:
-    """The next message; None if the stream has ended.
+    """Return the next message, or None if the stream has ended.
 
     Raises:
         EOFError: the stream ended within a message.
@@ -25,7 +25,7 @@ async def receive_message(stream: trio.abc.ReceiveStream) -> bytes | None:
 
 
 async def _receive_exactly(stream: trio.abc.ReceiveStream, count: int) -> bytes:
-    """`count` bytes; none if the stream has ended."""
+    """Read exactly `count` bytes, or return empty bytes if the stream has already ended."""
     received = bytearray()
     while len(received) < count:
         piece = await stream.receive_some(count - len(received))

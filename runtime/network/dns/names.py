@@ -1,7 +1,8 @@
-"""Looks up cluster names and addresses in the replicated state. Pure.
+"""Resolve cluster DNS names to addresses, and addresses to names, using the replicated state. Does no I/O.
 
-`dead` is the set of nodes that gossip considers dead. Endpoints there are left out at once, before the leader has
-replaced them; except on a node that announced a restart of its daemon, since its containers keep running.
+In all functions, `dead` is the set of nodes that gossip considers dead. Their endpoints are omitted at once, before the
+leader has replaced them. The exception is a node that announced a restart of its daemon, since its containers keep
+running.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ _HOST_NAME = re.compile("[0-9a-f]{12}")
 
 
 class TargetPort(Struct, frozen=True):
-    """A port of a task: `port` at the task's address. SRV queries find it by its name or by one of `numbers`."""
+    """A task's port for SRV records: `port` at the task's address. Queries match its name or one of `numbers`."""
 
     protocol: str
     port: int
@@ -48,7 +49,10 @@ class TargetPort(Struct, frozen=True):
 
 
 class _TaskPorts:
-    """The ports of a task, in `service` if that is given. There may be thousands, which few queries read."""
+    """A lazy iterable of a task's ports, limited to those in `service` if that is given.
+
+    It is lazy because there may be thousands of ports, and few queries need them.
+    """
 
     def __init__(self, app: App | None, service: str | None, spec: AppSpec, port_map: Mapping[int, int]) -> None:
         self._app, self._service, self._spec, self._port_map = app, service, spec, port_map
@@ -65,7 +69,7 @@ class Target(Struct, frozen=True):
 
     Attributes:
         task_id, app, node_id: empty unless the address belongs to a task.
-        is_client: whether it is the client's own address, which must stay the first of an answer.
+        is_client: whether this is the querying client's own address, which must stay first in the answer.
     """
 
     address: str
@@ -80,19 +84,22 @@ class Target(Struct, frozen=True):
 def targets(
     state: State, dead: Set[str], name: str, client: Client = EVERYBODY, *, replicas: bool = False
 ) -> tuple[Target, ...] | None:
-    """The addresses of `name`, which is in lower case and has no trailing dot. None if the cluster has no such name;
-    empty if the name exists but has no endpoint that takes traffic.
+    """Resolve a cluster name, given in lower case and without a trailing dot, to its addresses.
 
-    `web` is the service of the client's own namespace; where there is none, that of another namespace in the client's
-    networks, or else the one that had this name while names were unique in the whole cluster. `web.shop` is that of
-    namespace `shop`. Names of services that the client may not connect to do not exist for it.
+    Returns None if the cluster has no such name, and an empty tuple if the name exists but has no endpoint that takes
+    traffic.
 
-    Namespaces of other tenants come last. Otherwise their app `vip` in a namespace `web` would take `vip.web`.
+    `web` means the service in the client's own namespace. Failing that, it means the service in another namespace that
+    shares a network with the client, or else the service that had this name back when names were unique in the whole
+    cluster. `web.shop` means the service in namespace `shop`. Kubernetes names, such as `web.shop.svc.cluster.local`,
+    mean the same. Services that the client may not connect to are invisible to it.
 
-    Kubernetes' names, such as `web.shop.svc.cluster.local`, mean the same.
+    Namespaces of other tenants are searched last. Otherwise their app `vip` in a namespace `web` would capture
+    `vip.web`.
 
-    A service with a stable address has that here. So does one whose ports differ from those of its containers, because
-    clients would not find its ports at the replicas. With `replicas`, both have the replicas all the same.
+    A service with a stable address resolves to that virtual address. So does a service whose ports differ from its
+    containers' ports, because clients would not find those ports on the replicas. With `replicas`, both resolve to the
+    replicas instead.
     """
     for suffix in _KUBERNETES:
         name = name.removesuffix(suffix)
@@ -104,7 +111,7 @@ def targets(
 
 
 def find_service(state: State, name: str, client: Client) -> str | None:
-    """Return the key of the service that `name` means to `client`, as in `targets`; None if there is none."""
+    """Return the key of the service that `name` refers to for `client` (see `targets`), or None."""
     for suffix in _KUBERNETES:
         name = name.removesuffix(suffix)
     rounds = (replace(client, skips_other_tenants=True), client)
@@ -129,7 +136,7 @@ def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replica
 
 
 def _key(state: State, table: str, name: str, client: Client) -> str | None:
-    """The key of the app or service that `name` means to `client`; None if there is none."""
+    """Return the key of the app or service that `name` refers to for `client`, or None."""
 
     def in_namespace(namespace: str, name: str) -> str | None:
         return find_key(lambda key: find_namespace(state, table, key), namespace, name)
@@ -161,13 +168,18 @@ def _may_reach(state: State, table: str, key: str | None, client: Client) -> boo
 
 
 def could_be_deployed(name: str) -> bool:
-    """Whether an unknown name looks like a cluster name: it is a single label or ends in .local. Other networks use
-    such names, too."""
+    """Return whether an unknown name looks like a cluster name: a single label, or a name ending in .local.
+
+    Other networks use such names too.
+    """
     return "." not in name or name.endswith(SUFFIX)
 
 
 def reverse_address(name: str) -> str | None:
-    """The address in a name under in-addr.arpa (RFC 1035 §3.5) or ip6.arpa (RFC 3596 §2.5); None for other names."""
+    """Parse a reverse lookup name into its IP address, or return None for any other name.
+
+    Reverse names are under in-addr.arpa (RFC 1035 §3.5) or ip6.arpa (RFC 3596 §2.5).
+    """
     try:
         if name.endswith(_REVERSE):
             return str(ipaddress.IPv4Address(".".join(reversed(name.removesuffix(_REVERSE).split(".")))))
@@ -181,7 +193,7 @@ def reverse_address(name: str) -> str | None:
 
 
 def pointer(state: State, dead: Set[str], address: str) -> str | None:
-    """The name of the service or task that has this address; None if there is none."""
+    """Return the PTR name of the service or task that has this address, or None."""
     service = state.service_by_address.get(address)
     if service is not None:
         return f"{_VIRTUAL}{domain(service).removesuffix(SUFFIX)}{SUFFIX}"
@@ -196,7 +208,7 @@ def pointer(state: State, dead: Set[str], address: str) -> str | None:
 
 
 def task_name(target: Target) -> str:
-    """The name that resolves to this target alone."""
+    """Return the DNS name that resolves to this target alone."""
     return f"{target.task_id}{SUFFIX}"
 
 
@@ -219,25 +231,25 @@ def _of_service(
 
 
 def _of_name(state: State, dead: Set[str], service: Service, client: Client) -> tuple[Target, ...]:
-    """The addresses of a service's own name."""
+    """Resolve a service's plain name, to either its virtual address or its replicas."""
     if service.virtual_ip and _has_own_ports(state, service.name):
         return (Target(service.virtual_ip),)
     task = state.tasks.get(client.task_id)
     if task is not None and (own := _of_own_name(state, dead, service, task)):
         return own
     node = None if task is None else state.nodes.get(task.node_id or "")
-    # A virtual address leads nowhere on a node without packet rules.
+    # A virtual address does not work on a node without nftables rules.
     if has_stable_address(state, service) and not (node and node.condition(ConditionKind.NO_ISOLATION)):
         return (Target(service.virtual_ip),)
     return _of_replicas(state, dead, service)
 
 
 def _of_own_name(state: State, dead: Set[str], service: Service, task: Task) -> tuple[Target, ...]:
-    """The addresses for a replica of the service itself, which may bind to the name or check itself by it; empty for
-    other clients.
+    """Resolve a service's name for one of its own replicas. Returns an empty tuple for other clients.
 
-    Its own address is followed by those of its peers. Its predecessor is none of them, or the check of a broken
-    replica might pass there.
+    A replica may bind to the name or use it in its health check, so its own address comes first, followed by its peers'
+    addresses. Its predecessor is excluded, because otherwise a broken replica's check might pass against the
+    predecessor.
     """
     address, address6 = task.addresses
     if address is None or task.app not in state.apps_by_service.get(service.name, ()):
@@ -257,17 +269,17 @@ def _of_replicas(state: State, dead: Set[str], service: Service) -> tuple[Target
 
 
 def _has_own_ports(state: State, service: str) -> bool:
-    """Whether a port of the service leads to another port of the containers."""
+    """Return whether any port of the service maps to a different container port number."""
     apps = (state.apps[app] for app in state.apps_by_service.get(service, ()))
     ports = (port for app in apps for port in app.ports_in(service, app.spec))
     return any(port.service_port != port.container_port for port in ports if port.service_port)
 
 
 def _of_task(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
-    """Looks up a task's id, and `SLOT.APP`, `TASK_NAME.APP` and `TASK_ID.APP`. Both parts may contain dots.
+    """Resolve a task's id, `SLOT.APP`, `TASK_NAME.APP` or `TASK_ID.APP`. Both parts may contain dots.
 
-    A replica with a stable name is `web-0.SERVICE`, too, as soon as it runs: members of a cluster find each other
-    before they are ready.
+    A replica with a stable name also resolves as `web-0.SERVICE` as soon as it is running, because members of a
+    clustered app must find each other before they are ready.
     """
     task = state.tasks.get(name)
     if task is not None and client.may_reach(state, [state.resolve_spec(task)]):
@@ -292,8 +304,11 @@ def _stable_name(state: State, task: Task) -> str | None:
 
 
 def _of_container(state: State, dead: Set[str], name: str, client: Client) -> tuple[Target, ...] | None:
-    """Looks up the host name and the container name that Docker assigns. Docker resolves them on the container's own
-    node only, but clustered software announces its host name to peers on other nodes."""
+    """Resolve the host name or container name that Docker assigns to a container.
+
+    Docker resolves these only on the container's own node, but clustered software announces its host name to peers on
+    other nodes.
+    """
     name = name.removesuffix(f".{NETWORK}")
     task = state.tasks.get(name.removeprefix(labels.container_name("")))
     if task is None and _HOST_NAME.fullmatch(name):
@@ -312,7 +327,7 @@ def _has_host_name(state: State, task: Task, name: str) -> bool:
 
 
 def _reachable(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Task]:
-    """The tasks that have an address and are not on a dead node."""
+    """Yield the tasks that have an address and are not on a dead node."""
     for task in tasks:
         if task.status.ip_address is None or task.node_id is None:
             continue
@@ -327,12 +342,12 @@ def _running(tasks: Iterable[Task]) -> Iterator[Task]:
 
 
 def _serving_targets(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Target]:
-    """The addresses of the tasks that take traffic and are in the overlay."""
+    """Yield the targets for the tasks that take traffic and are in the overlay network."""
     return _overlay_targets(_reachable(filter(state.takes_traffic, tasks), state, dead), state)
 
 
 def _overlay_targets(tasks: Iterable[Task], state: State, service: str | None = None) -> Iterator[Target]:
-    """The addresses of the running `tasks` that are in the overlay, with their ports, or those in `service`.
+    """Yield the targets for the running `tasks` in the overlay, with all their ports or just those in `service`.
 
     An address outside of the overlay is valid on the task's own node only, and may belong to another container
     elsewhere.

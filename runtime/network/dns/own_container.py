@@ -1,7 +1,8 @@
-"""Lets a process outlive the container in which the daemon runs.
+"""Let a process, such as the DNS standby, outlive the container in which the daemon runs.
 
-A daemon in a container shares the machine's process ids, as the overlay requires. So the kernel does not end the other
-processes of that container with it; the engine does, and it finds them by their control groups (cgroups(7)).
+A containerized daemon shares the host's pid namespace, as the overlay network requires. So the kernel does not kill the
+container's other processes when the daemon exits. The engine does, and it finds them by their cgroups (cgroups(7)), so
+moving a process to other cgroups saves it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ _MARKERS = (Path("/.dockerenv"), Path("/run/.containerenv"))
 
 
 def leave_own_container(pid: int) -> None:
-    """Moves a process into the control groups of the machine's first process, if this process is in a container.
+    """Move a process into the cgroups of the host's init process, if the daemon runs in a container.
 
     Blocks briefly. Raises OSError.
     """

@@ -1,4 +1,6 @@
-"""Answers a query about a cluster name, in wire format. Pure. Takes about 0.3 ms, most of it in dnspython.
+"""Build the DNS answer, in wire format, to a query for a cluster name. Does no I/O.
+
+An answer takes about 0.3 ms, most of it in dnspython.
 
 Follows RFC 1035 (messages), 2308 (negative answers), 2782 (SRV), 6891 (EDNS), 8020 (NXDOMAIN and empty answers).
 """
@@ -37,25 +39,28 @@ _RECORD_BYTES = 12
 """The size of a record without its data, where its name is a pointer (RFC 1035 §4.1.3, §4.1.4)."""
 _MAX_VARIANTS = 8
 _MAX_PORTS = 64
-"""The most ports of one task in an answer. No message has room for a range of thousands."""
+"""The maximum number of ports per task in an answer. No message could hold a range of thousands."""
 _MAX_TXT_PORTS_BYTES = 245
 """A string in a TXT record has at most 255 bytes."""
 _WELL_KNOWN = {"http": 80, "https": 443, "domain": 53, "postgresql": 5432, "mysql": 3306, "redis": 6379, "amqp": 5672}
 
 
 class Answer(Struct, frozen=True):
-    """The encoded message, without its id. The variants differ in the order of their records, or in the records that
-    they contain; successive clients get successive variants, which spreads them over the endpoints."""
+    """An encoded DNS answer without its id, in one or more variants.
+
+    The variants differ in the order or the selection of their records. Successive clients get successive variants,
+    which spreads them over the endpoints.
+    """
 
     variants: tuple[bytes, ...]
 
 
 class Forward(Struct, frozen=True):
-    """The query is not about a cluster name, and must be forwarded upstream."""
+    """A marker result: the query is not for a cluster name, and must be forwarded upstream."""
 
 
 def udp_limit(query: dns.message.Message) -> int:
-    """The largest answer that the client accepts by UDP, in bytes."""
+    """Return the size in bytes of the largest answer that the client accepts over UDP."""
     if query.edns < 0:
         return PLAIN_UDP_BYTES
     return max(PLAIN_UDP_BYTES, min(query.payload, EDNS_UDP_BYTES))
@@ -64,8 +69,7 @@ def udp_limit(query: dns.message.Message) -> int:
 def answer(
     state: State, dead: Set[str], wire: bytes, *, tcp: bool, client: Client = EVERYBODY
 ) -> Answer | Forward | None:
-    """Answers the encoded query `wire` of `client`. None if it is not a query: such a message gets no
-    answer."""
+    """Answer the encoded query `wire` from `client`. Returns None for a non-query, which gets no reply."""
     if len(wire) < HEADER_BYTES or wire[2] & 0x80:
         return None
     try:
@@ -89,12 +93,12 @@ def answer(
 
 
 def failure(wire: bytes) -> bytes:
-    """A SERVFAIL answer to the query `wire`, without its id."""
+    """Return a SERVFAIL answer to the query `wire`, without its id."""
     return _error(dns.message.from_wire(wire), dns.rcode.SERVFAIL).variants[0]
 
 
 def failure_if_query(wire: bytes) -> bytes | None:
-    """As `failure`, for a message that was not checked yet. None if it is not a valid query."""
+    """Like `failure`, but for an unvalidated message. Returns None if it is not a valid query."""
     if len(wire) < HEADER_BYTES or wire[2] & 0x80:
         return None
     try:
@@ -104,16 +108,17 @@ def failure_if_query(wire: bytes) -> bytes | None:
 
 
 def denial_if_cluster_name(wire: bytes) -> bytes | None:
-    """As `denial`; None if the name does not look like a cluster name.
+    """Return an NXDOMAIN answer (see `denial`) if the name looks like a cluster name, otherwise None.
 
-    This answer replaces that of an upstream resolver, which clients may cache for hours: the name may be deployed soon.
+    This replaces an upstream resolver's negative answer, which clients may cache for hours, although the name may be
+    deployed soon.
     """
     name = dns.message.from_wire(wire).question[0].name
     return denial(wire) if names.could_be_deployed(_text(name)) else None
 
 
 def denial(wire: bytes) -> bytes:
-    """An NXDOMAIN answer to the query `wire`, without its id."""
+    """Return an NXDOMAIN answer to the query `wire`, without its id."""
     query = dns.message.from_wire(wire)
     name = query.question[0].name
     response = dns.message.make_response(query, recursion_available=True)
@@ -124,14 +129,14 @@ def denial(wire: bytes) -> bytes:
 
 
 def _error(query: dns.message.Message, rcode: dns.rcode.Rcode) -> Answer:
-    """Repeats the question: C libraries ignore an answer without it, and wait until their timeout."""
+    """Return an error answer that repeats the question. C libraries ignore an answer without it, and time out."""
     response = dns.message.make_response(query, recursion_available=True)
     response.set_rcode(rcode)
     return Answer((response.to_wire()[2:],))
 
 
 def _format_error(wire: bytes) -> Answer:
-    """A FORMERR answer. Built from the query's header, because dnspython cannot parse the query."""
+    """Return a FORMERR answer, built from the query's header because dnspython cannot parse the query."""
     flags = 0x8000 | ((wire[2] & 0x79) << 8) | 0x0080 | int(dns.rcode.FORMERR)
     return Answer((flags.to_bytes(2, "big") + bytes(8),))
 
@@ -139,7 +144,7 @@ def _format_error(wire: bytes) -> Answer:
 def _add_answer(
     response: dns.message.Message, state: State, dead: Set[str], name: dns.name.Name, rdtype: int, client: Client
 ) -> tuple[Target, ...] | None:
-    """Adds the records for `name`, and returns the addresses that it leads to. None if it is not a cluster name."""
+    """Add the records for `name` to `response` and return its targets, or None if it is not a cluster name."""
     text = _text(name)
     address = names.reverse_address(text)
     if address is not None:
@@ -162,7 +167,7 @@ def _add_answer(
 def _add_pointer(
     response: dns.message.Message, state: State, dead: Set[str], name: dns.name.Name, rdtype: int, address: str
 ) -> bool:
-    """Adds the name of `address`. Returns False if the address does not belong to the cluster."""
+    """Add the PTR record for `address`. Returns False if the address does not belong to the cluster."""
     pointer = names.pointer(state, dead, address)
     if pointer is None and not in_overlay(state, address):
         return False
@@ -180,7 +185,7 @@ def _text(name: dns.name.Name) -> str:
 
 
 def _srv_parts(text: str) -> tuple[str, str, str]:
-    """Splits `_http._tcp.web.local` into http, tcp and web.local. Returns ("", "", text) for any other name."""
+    """Split `_http._tcp.web.local` into http, tcp and web.local. Returns ("", "", text) for any other name."""
     first, _, rest = text.partition(".")
     second, _, rest = rest.partition(".")
     if first.startswith("_") and second in ("_tcp", "_udp") and rest:
@@ -210,8 +215,9 @@ def _txt(target: Target) -> str:
 def _add_srv(
     response: dns.message.Message, name: dns.name.Name, targets: tuple[Target, ...], service: str, protocol: str
 ) -> None:
-    """Adds an SRV record for each port of `protocol` that matches `service`: a port number, the name of a port, or a
-    well-known name such as `http`.
+    """Add an SRV record for each port of `protocol` that matches `service`.
+
+    `service` is a port number, a port's name, or a well-known name such as `http`.
 
     Where no port matches a name, or `service` is empty, all ports of `protocol` are added. An empty `protocol` matches
     TCP and UDP. The targets' addresses go into the additional section.
@@ -241,15 +247,19 @@ def _add(section: list[Any], name: dns.name.Name, rdtype: str, texts: list[str])
 
 
 def _add_soa(response: dns.message.Message, name: dns.name.Name) -> None:
-    """Limits how long clients cache that a name or record does not exist (RFC 2308 §3). Each name is a zone of its own,
-    since the cluster is not authoritative for the domains above it."""
+    """Add an SOA record, which limits how long clients cache a negative answer (RFC 2308 §3).
+
+    Each name is its own zone, since the cluster is not authoritative for the domains above it.
+    """
     soa = f"ns.local. hostmaster.local. 1 {TTL_S} {TTL_S} {TTL_S} {TTL_S}"
     _add(response.authority, name, "SOA", [soa])
 
 
 def encoded(response: dns.message.Message, limit: int) -> Answer:
-    """Encodes a response in variants that each begin with another record: clients use the first. A variant has at most
-    `limit` bytes."""
+    """Encode a response as variants of at most `limit` bytes, each starting with a different record.
+
+    Clients use the first record, so this rotation spreads the load.
+    """
     variants = []
     for _ in range(min(_MAX_VARIANTS, max((len(rrset) for rrset in response.answer), default=1))):
         try:
@@ -270,8 +280,11 @@ def _rotated(rrset: dns.rrset.RRset) -> dns.rrset.RRset:
 
 
 def _truncated(response: dns.message.Message, limit: int) -> Answer:
-    """Encodes as many records as fit into `limit` bytes, different ones in each variant. Most clients ask again by TCP
-    and get all records; those without TCP (musl before 1.2.4, busybox) use the truncated answer."""
+    """Encode a truncated answer with as many records as fit in `limit` bytes, a different subset per variant.
+
+    Most clients retry over TCP and get all records. Clients without TCP (musl before 1.2.4, busybox) use the truncated
+    answer.
+    """
     response.flags |= dns.flags.TC
     response.authority = []
     *aliases, records = response.answer

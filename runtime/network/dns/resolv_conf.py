@@ -1,4 +1,4 @@
-"""Reads the machine's resolv.conf(5). Pure, except for `read`."""
+"""Read and parse the machine's resolv.conf(5). Only `read` does I/O."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class ResolvConf(Struct, frozen=True):
 
 
 def parsed(text: str) -> ResolvConf:
-    """Parses as the C libraries do: invalid lines are ignored, and the last `search` or `domain` line counts."""
+    """Parse resolv.conf as C libraries do: invalid lines are ignored, and the last `search` or `domain` wins."""
     servers: list[str] = []
     search: tuple[str, ...] = ()
     ndots = 1
@@ -54,8 +54,11 @@ def _is_address(text: str) -> bool:
 
 
 def read(is_own: Callable[[str], bool]) -> ResolvConf:
-    """The machine's configuration without the servers for which `is_own` is true: these are resolvers of the cluster,
-    and queries forwarded to them would loop. Empty if the file cannot be read."""
+    """Read the machine's resolver configuration, or return an empty one if the file cannot be read.
+
+    Servers for which `is_own` is true are omitted: they are the cluster's own resolvers, so queries forwarded to them
+    would loop.
+    """
     try:
         conf = parsed(PATH.read_text(errors="replace"))
     except OSError:

@@ -1,4 +1,4 @@
-"""Expands short names by the search domains of the machine's resolv.conf, on behalf of containers. Pure.
+"""Expand short DNS names with the host's search domains, on behalf of containers. Does no I/O.
 
 Containers get no search domains of their own: their C libraries would ask for `web.corp.example` before the cluster
 name `web`, or would never search (musl with `ndots:0`, which Docker sets). So they ask for the short name, and the
@@ -22,7 +22,7 @@ _ADDRESS_TYPES = (dns.rdatatype.A, dns.rdatatype.AAAA)
 
 
 def candidates(query: dns.message.Message, conf: ResolvConf) -> list[dns.name.Name]:
-    """The names to look up in turn until one exists. The name in the query is one of them."""
+    """Return the names to try in order until one exists: the queried name and its search domain expansions."""
     (question,) = query.question
     dots = len(question.name.labels) - 2
     if question.rdtype not in _ADDRESS_TYPES or dots < 0 or dots >= max(1, conf.ndots):
@@ -38,7 +38,7 @@ def candidates(query: dns.message.Message, conf: ResolvConf) -> list[dns.name.Na
 
 
 def with_name(query: bytes, old: dns.name.Name, new: dns.name.Name) -> bytes:
-    """The encoded query with the name `new` instead of `old`."""
+    """Return the encoded query with the name `old` replaced by `new`."""
     return query[:HEADER_BYTES] + _wire(new) + query[HEADER_BYTES + len(_wire(old)) :]
 
 
@@ -47,8 +47,9 @@ def _wire(name: dns.name.Name) -> bytes:
 
 
 def as_alias(query: dns.message.Message, answer: bytes) -> dns.message.Message:
-    """Turns the answer for an expanded name into an answer to `query`, whose name becomes an alias (CNAME, RFC 1034
-    §3.6.2) of the expanded one.
+    """Convert the answer for an expanded name into an answer to the original `query`.
+
+    The queried name becomes an alias (CNAME, RFC 1034 §3.6.2) of the expanded name.
 
     Raises:
         DNSException: `answer` cannot be parsed.

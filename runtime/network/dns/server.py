@@ -1,10 +1,10 @@
-"""The resolver of this node: listens on the bridge address by UDP and TCP.
+"""This node's DNS resolver for containers, which listens on the bridge address over UDP and TCP.
 
-Repeated queries are answered from a cache without parsing them. The cache is cleared when any part of the state that
-answers depend on changes, so that no name outlives its endpoint.
+Repeated queries are answered from a cache without being parsed. The cache is cleared whenever any relevant part of the
+cluster state changes, so that no name outlives its endpoint.
 
-The daemon and its standby both run this resolver on the same sockets, and one takes over from the other. So a query
-that was read must not get lost: see `Resolver.serve`.
+The daemon and its standby (a process that answers while the daemon is down) both run this resolver on the same sockets,
+and each takes over from the other. A query that has been read must not be lost in the handover: see `Resolver.serve`.
 """
 
 from __future__ import annotations
@@ -37,18 +37,24 @@ _BATCH = 64
 """How many datagrams are answered before other tasks run: under 2 ms with cached answers."""
 _DATAGRAM_BYTES = 4096
 _PEEKED = 4
-"""How many datagrams of a batch stay in the socket until they are handled, so that a killed process takes none with it.
-That costs a system call for each, which a busy resolver saves."""
+"""How many datagrams of a batch are only peeked at until handled, so that killing the process loses none.
+
+This costs an extra system call for each, which a busy resolver skips for the rest of the batch.
+"""
 _FINISH_S = 2.0
-"""How long a resolver that stops goes on with the queries that it has read."""
+"""How long a stopping resolver keeps working on the queries that it has already read."""
 _QUERY = "a DNS query"
-"""The unit of failure: an error leaves one query without an answer."""
+"""The error boundary's label. An unexpected error affects only one query, which goes unanswered."""
 _STREAM_IDLE_S = 10.0
 _MAX_CACHED_CLIENTS = 4096
 _NEW_CLIENT_S = 2.0
-"""Clients repeat a query after 5 s, and Docker's resolver after 4 s."""
+"""How long a query waits for a new container's address to become known. Clients retry after 5 s, and Docker's resolver
+after 4 s.
+"""
 _STARTING_CLIENT_S = 8.0
-"""The further wait for a container that would be denied one of its names. glibc gives up after 10 s in all."""
+"""The extra wait if a starting container would otherwise be denied a name that it can see. glibc gives up after 10 s in
+total.
+"""
 _UDP, _TCP = b"u", b"t"
 _CACHED_CODES = (0, 3)
 """NOERROR and NXDOMAIN."""
@@ -61,17 +67,17 @@ _NOT_DELIVERABLE = (
     *(errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM),
     *(errno.ENETUNREACH, errno.ENETDOWN, errno.EHOSTUNREACH, errno.EPERM, errno.EACCES, errno.EINVAL, errno.EMSGSIZE),
 )
-"""The send buffer is full, or no such answer can go to the client's address. A client that still waits asks again."""
+"""Send errors that are ignored: the buffer is full, or the answer cannot reach the client. A waiting client retries."""
 
 
 class DnsCounters(Struct):
-    """Counts since the daemon's start.
+    """DNS query counters since the daemon started.
 
     Attributes:
         hits: queries answered from a cache.
         unanswered: queries that no upstream resolver answered, or that exceeded the limit of pending ones.
         refused: queries from clients outside of the overlay.
-        answers: answers by their code (RFC 6895 §2.3).
+        answers: the number of answers by response code (RFC 6895 §2.3).
     """
 
     queries: int = 0
@@ -83,18 +89,21 @@ class DnsCounters(Struct):
 
 
 class Filter(Protocol):
-    """This node's packet rules. Implemented by `runtime.network.nft.driver.PacketRules`."""
+    """This node's nftables rules. Implemented by `runtime.network.nft.driver.PacketRules`."""
 
     @property
     def enforced(self) -> State | None:
-        """The state that the kernel's rules follow; None if there are no rules."""
+        """The cluster state that the kernel's current rules were built from, or None if there are no rules."""
         ...
 
     async def enforced_changed(self) -> None: ...
 
 
 class StateSource(Protocol):
-    """Has the current state, and tells when tasks change. Implemented by `consensus.replica.state_machine.Machine`."""
+    """Provides the current cluster state, and notifies listeners when tasks change.
+
+    Implemented by `consensus.replica.state_machine.Machine`.
+    """
 
     @property
     def state(self) -> State: ...
@@ -107,12 +116,12 @@ class Resolver:
     """Answers the DNS queries of containers.
 
     Args:
-        filter_: a new container gets its first answer when this filter lets it connect.
+        filter_: the node's packet filter. A new container's first answer is delayed until the filter lets it connect.
         dead: returns the nodes that gossip considers dead. The resolver compares the sets by identity, so an unchanged
             set must be the same object.
-        upstream: answers queries for names outside of the cluster.
-        refuses_unknown: for a state that no longer changes. A container that it lacks gets SERVFAIL at once, if answers
-            depend on who asks. Its engine then asks the resolver of another node.
+        upstream: answers queries for names outside the cluster.
+        refuses_unknown: set this if the state no longer changes. A container that is missing from the state then gets
+            SERVFAIL at once, if answers depend on the client. Its engine then asks another node's resolver.
     """
 
     def __init__(
@@ -143,7 +152,7 @@ class Resolver:
     async def run(
         self, address: str, *, port: int = PORT, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serves on sockets of its own until cancelled. Reports the port as started.
+        """Bind new sockets and serve on them until cancelled. Passes the bound port to `task_status.started`.
 
         Raises:
             OSError: the port is in use.
@@ -155,9 +164,10 @@ class Resolver:
     async def serve(
         self, sockets: ResolverSockets, pending: PendingQueries, unanswered: Iterable[tuple[bytes, Address]] = ()
     ) -> None:
-        """Serves until cancelled, and then finishes the queries that it has read, for up to 2 s.
+        """Serve until cancelled, and then spend up to 2 s finishing the queries that were already read.
 
-        `unanswered`: the datagrams that another process has read from `sockets`, with their clients.
+        `unanswered` holds the datagrams, with their clients, that another process read from `sockets` but did not
+        answer.
         """
         self._finish_by_s = math.inf
         with trio.socket.from_stdlib_socket(sockets.listening.dup()) as listening:
@@ -181,7 +191,9 @@ class Resolver:
 
     @contextmanager
     def _finishing(self) -> Iterator[None]:
-        """Lets the work on one query outlast the cancellation of `serve`, and keeps its errors from other queries."""
+        """Shield one query's work from the cancellation of `serve`, and keep its errors from affecting other
+        queries.
+        """
         with contained("query"), trio.CancelScope(shield=True, deadline=self._finish_by_s) as scope:
             self._unfinished.add(scope)
             try:
@@ -237,7 +249,7 @@ class Resolver:
                 goes_on = not idle.cancelled_caught
 
     async def _answer_on_stream(self, stream: trio.SocketStream) -> bool:
-        """Answers the next query. Returns whether the connection stays open."""
+        """Answer the next query on a TCP connection, and return whether the connection stays open."""
         client, query = stream.socket.getpeername()[0], None
         if not self._is_allowed(client):
             self.counters.refused += 1
@@ -257,7 +269,7 @@ class Resolver:
     # -- answers
 
     async def _complete_answer(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
-        """As `_answer`, but asks an upstream resolver if necessary."""
+        """Like `_answer`, but wait for an unknown client to be identified, and forward upstream if necessary."""
         if client is None and self._refuses_unknown:
             return records.failure_if_query(query)
         if client is None:
@@ -267,13 +279,14 @@ class Resolver:
         answer = self._answer(query, client, tcp=tcp)
         if not isinstance(answer, Forward):
             return answer
-        # An answer of an outside resolver would be a way out of the cluster.
+        # For a container on an internal network, upstream DNS would be a way to communicate outside the cluster.
         return records.denial(query) if client.is_internal else await self._forward(query, client, tcp=tcp)
 
     def _may_be_denied(self, query: bytes, address: str) -> bool:
-        """Whether the client is still unknown, and may be a starting container for which the name is the cluster's.
+        """Return whether the client is still unknown, but may be a starting container that can see the queried name.
 
-        A busy node reports addresses late, and programs end if their own name or their upstream does not exist.
+        A busy node reports addresses late, and programs exit if their own name or their upstream's name does not
+        resolve.
         """
         state = self._fsm.state
 
@@ -285,10 +298,11 @@ class Resolver:
         )
 
     async def _new_client_at(self, address: str, timeout_s: float = _NEW_CLIENT_S) -> Client:
-        """Waits until the cluster knows the container at `address`, which it learns soon after its start.
+        """Wait until the cluster knows the container at `address`, which it learns soon after the container starts.
 
-        Names would otherwise be looked up in `default`, and a program might end at its first one. Its first connection
-        would be dropped, and repeated after a second, if the packet rules did not know it yet.
+        Without this wait, names would be looked up in the namespace `default`, and a program might exit on its first
+        failed lookup. Also, if the packet rules did not know the container yet, its first connection would be dropped
+        and only retried after a second.
         """
         changed = trio.Event()
 
@@ -310,7 +324,7 @@ class Resolver:
         return self._clients.at(self._fsm.state, address) or EVERYBODY
 
     def _is_held_back(self, address: str) -> bool:
-        """Whether the cluster knows the container at `address`, and the packet rules do not."""
+        """Return whether the cluster knows the container at `address` but the packet rules do not know it yet."""
         enforced = None if self._filter is None else self._filter.enforced
         return (
             enforced is not None
@@ -320,7 +334,10 @@ class Resolver:
         )
 
     def _client_at(self, address: str) -> Client | None:
-        """Who asks; None while it is unknown. Call it first: it clears stale caches, too."""
+        """Identify the client at `address`, or return None while it is unknown.
+
+        Call this first for every query, because it also clears stale caches.
+        """
         self._drop_stale_answers()
         if self._clients.alike:
             return EVERYBODY
@@ -335,7 +352,7 @@ class Resolver:
         return client
 
     def _answer(self, query: bytes, client: Client, *, tcp: bool) -> bytes | Forward | None:
-        """The answer without its id; None if `query` is not a query."""
+        """Return the cached or cluster answer without its id, `Forward` for other names, or None for a non-query."""
         prefix = _cache_prefix(client, tcp=tcp)
         key = client.task_id.encode() + b"/" + prefix + question_key(query)
         cached = self._cluster_answers.get(key)
@@ -354,7 +371,7 @@ class Resolver:
         return self._cluster_answers.get(key)
 
     def _drop_stale_answers(self) -> None:
-        """Clears the caches whose inputs have changed. The state's tables are immutable: a change replaces a table."""
+        """Clear the caches whose inputs have changed. State tables are immutable, so they are compared by identity."""
         state = self._fsm.state
         name_tables = (state.apps, state.services, state.tenants, state.clones, state.cluster)
         if any(new is not old for new, old in zip(name_tables, self._name_tables, strict=True)):
@@ -370,7 +387,7 @@ class Resolver:
             self._cluster_answers.clear()
 
     async def _forward(self, query: bytes, client: Client, *, tcp: bool) -> bytes:
-        """The answer of an upstream resolver, or an error, without its id."""
+        """Forward a query upstream, and return the answer or an error answer, without its id."""
         self.counters.forwarded += 1
         try:
             answer = await self._upstream.ask(query, tcp=tcp)
@@ -386,7 +403,9 @@ class Resolver:
         return answer[2:]
 
     def _is_allowed(self, client: str) -> bool:
-        """Whether a client is in the overlay or on this machine. All others are refused: this is no open resolver."""
+        """Return whether a client is in the overlay or on this machine. Others are refused, to avoid an open
+        resolver.
+        """
         allowed = self._is_client_allowed.get(client)
         if allowed is None:
             if len(self._is_client_allowed) >= _MAX_CACHED_CLIENTS:
@@ -397,7 +416,7 @@ class Resolver:
 
 
 def _cache_prefix(client: Client, *, tcp: bool) -> bytes:
-    """What cached answers depend on besides the query."""
+    """Return the part of the cache key that does not come from the query: the transport and the client."""
     return (_TCP if tcp else _UDP) + client.key.encode() + b"/"
 
 
@@ -415,7 +434,7 @@ async def _read_datagrams(datagrams: socket.socket, handle: Callable[[bytes, Add
             except OSError:
                 # An ICMP error for an earlier answer; the socket remains usable.
                 continue
-            # During a takeover, the other process may have taken the one that was handled here.
+            # During a takeover, the other process may have consumed the datagram that was peeked at here.
             if received != peeked:
                 handle(*received)
 

@@ -1,4 +1,7 @@
-"""Runs a resolver and its standby on this node's bridge address, and lists the resolvers that new containers use."""
+"""Run the containers' DNS resolver on this node's bridge address, and choose resolvers for new containers.
+
+This also manages the DNS standby, a separate process that answers queries while the daemon is down.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +25,20 @@ log = structlog.get_logger()
 
 _RETRY_S = 5.0
 _RETURN_S = 15.0
-"""How long the standby goes on while a new daemon looks for the leader, and reports its node as ready."""
+"""How long the standby keeps answering while a restarted daemon finds the leader and reports its node as ready."""
 
 
 class PlanSource(Protocol):
-    """Has this node's current overlay plan, whose gateway is the bridge address. Implemented by
-    `runtime.network.overlay.driver.Overlay`."""
+    """Provides this node's current overlay plan, whose gateway is the bridge address.
+
+    Implemented by `runtime.network.overlay.driver.Overlay`.
+    """
 
     @property
     def plan(self) -> OverlayPlan | None: ...
 
     async def next_report(self) -> None:
-        """Returns when `plan` may have changed."""
+        """Wait until `plan` may have changed."""
         ...
 
 
@@ -60,7 +65,7 @@ class NameService:
         self.problem: str | None = None
 
     def resolvers(self, plan: OverlayPlan) -> tuple[str, ...]:
-        """The resolvers for a new container: this node's, and another node's in case this one fails.
+        """Return the resolver addresses for a new container: this node's, and another node's as a fallback.
 
         This node's resolver is listed even shortly before it serves, because a container keeps its list for life.
         """
@@ -72,7 +77,10 @@ class NameService:
         return () if self.problem is None else (self.problem,)
 
     async def run(self, overlay: PlanSource) -> None:
-        """Runs until cancelled, which leaves the standby answering. Moves the resolver when its address changes."""
+        """Serve DNS until cancelled, moving the resolver whenever the bridge address changes.
+
+        After cancellation, the standby keeps answering.
+        """
         async with self._running:
             with trio.CancelScope() as self._scope:
                 while not self._is_removed:
@@ -85,14 +93,17 @@ class NameService:
                     await self._standby.remove()
 
     async def remove(self) -> None:
-        """Stops `run` and ends the standby, for a node that is no longer in the cluster."""
+        """Stop `run` and terminate the standby. Use this when the node is no longer in the cluster."""
         self._is_removed = True
         self._scope.cancel()
         async with self._running:
             await self._standby.remove()
 
     async def _take_over(self, overlay: PlanSource, predecessor: Predecessor | None) -> None:
-        """Serves at the bridge address. Returns when that has changed, or cannot be bound."""
+        """Serve on the bridge address, taking over from the previous standby if there is one.
+
+        Returns when the address has changed, or cannot be bound.
+        """
         if predecessor is not None:
             await wait_first(partial(self._wait_fit, predecessor), predecessor.wait_ended)
         while (plan := overlay.plan) is None:
@@ -111,10 +122,11 @@ class NameService:
             await self._serve(overlay, predecessor.sockets, predecessor)
 
     async def _wait_fit(self, predecessor: Predecessor) -> None:
-        """Returns when this daemon's answers are no worse than those of the standby."""
+        """Wait until this daemon's answers would be at least as good as the standby's."""
         # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
         await wait_first(partial(self._standby.wait_up_to_date, predecessor), self._caught_up)
-        # The cluster may have counted this node as lost. Until it knows better, no name leads to the node's replicas.
+        # The cluster may have marked this node as lost. Until that is corrected, no name resolves to the node's
+        # replicas.
         with trio.move_on_after(_RETURN_S):
             await self._caught_up()
             await self._standby.wait_counted_alive()

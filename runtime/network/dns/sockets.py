@@ -1,4 +1,7 @@
-"""The sockets of a resolver, and the record of its unanswered queries. The daemon shares both with its standby."""
+"""The DNS resolver's sockets and its table of pending queries.
+
+The daemon shares both with the DNS standby, the process that answers while the daemon is down.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +28,9 @@ Address = tuple[str, int]
 
 
 class ResolverSockets:
-    """A UDP socket and a listening TCP socket at one address. A context manager that closes both.
+    """A UDP socket and a listening TCP socket on the same address. As a context manager, it closes both.
 
-    The kernel keeps them open as long as one process has them. Queries wait in them while nobody reads.
+    The kernel keeps them open as long as any process holds them, and queues queries while no process reads.
     """
 
     def __init__(self, datagrams: socket.socket, listening: socket.socket) -> None:
@@ -39,7 +42,7 @@ class ResolverSockets:
 
     @classmethod
     def bind(cls, address: str, port: int) -> Self:
-        """Binds to `address`, even while no interface has it: the bridge may be created later. Raises OSError."""
+        """Bind to `address`, even if no interface has it yet: the bridge may be created later. Raises OSError."""
         with ExitStack() as stack:
             datagrams = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
             datagrams.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
@@ -57,14 +60,14 @@ class ResolverSockets:
 
     @classmethod
     def adopt(cls, datagrams_fd: int, listening_fd: int) -> Self:
-        """Takes ownership of the descriptors that another process has passed."""
+        """Take ownership of socket descriptors that another process has passed."""
         for fd in (datagrams_fd, listening_fd):
             os.set_inheritable(fd, False)
         return cls(socket.socket(fileno=datagrams_fd), socket.socket(fileno=listening_fd))
 
     @property
     def fds(self) -> tuple[int, int]:
-        """The arguments of `adopt`."""
+        """The two file descriptors, in the order that `adopt` takes them."""
         return self.datagrams.fileno(), self.listening.fileno()
 
     def close(self) -> None:
@@ -79,10 +82,10 @@ class ResolverSockets:
 
 
 class PendingQueries:
-    """The datagrams that were read and wait for their answers. A context manager that frees the memory.
+    """A shared-memory table of the UDP queries that have been read but not yet answered.
 
-    They are in shared memory, so that the standby can answer those of a daemon that was killed. Their clients would
-    wait for seconds before they ask again. `fd` opens the record of another process.
+    The standby uses it to answer the queries of a daemon that was killed; their clients would otherwise wait seconds
+    before retrying. Pass `fd` to open another process's table. As a context manager, it frees the memory.
     """
 
     def __init__(self, fd: int | None = None) -> None:
@@ -92,7 +95,10 @@ class PendingQueries:
         self._free = list(range(0, len(self._memory), _SLOT_BYTES))
 
     def add(self, query: bytes, client: Address) -> int | None:
-        """Returns the slot for `remove`; None if too many queries wait. An oversized query only takes up its slot."""
+        """Store a query and return its slot for `remove`, or None if the table is full.
+
+        An oversized query occupies a slot but is not stored.
+        """
         if not self._free:
             return None
         slot = self._free.pop()
@@ -107,7 +113,7 @@ class PendingQueries:
         self._free.append(slot)
 
     def read(self) -> Iterator[tuple[bytes, Address]]:
-        """Yields each query that waits, with its client."""
+        """Yield each pending query with its client's address."""
         for slot in range(0, len(self._memory), _SLOT_BYTES):
             length, address, port = _SLOT_HEAD.unpack_from(self._memory, slot)
             if length:

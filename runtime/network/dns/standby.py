@@ -1,10 +1,10 @@
-"""The standby: a process that answers the queries of containers while their node's daemon is down.
+"""The DNS standby: a process that answers containers' queries while their node's daemon is down.
 
-It shares the resolver's sockets with the daemon, and gets each change of the records. It sleeps until the connection to
-the daemon ends, however that happens, and then answers from the last records. The next daemon takes the sockets from
-it, and replaces it (`standby_keeper`).
+It shares the resolver's sockets with the daemon, and receives every change to the DNS-related state. It stays idle
+until its connection to the daemon ends for any reason, and then answers from the last state that it received. The next
+daemon takes the sockets back and replaces the standby; see `standby_keeper`.
 
-Each module that it imports costs memory on every node, so it uses neither the state machine nor structlog.
+Every module that it imports costs memory on every node, so it uses neither the state machine nor structlog.
 """
 
 from __future__ import annotations
@@ -39,18 +39,20 @@ from runtime.supervision.containment import current_part
 from runtime.supervision.restarts import keep_running
 
 _CHECK_S = 0.5
-"""How often a standby that answers checks whether it is still wanted."""
+"""How often an active standby checks whether it is still needed."""
 _MAX_TRACEBACKS = 20
 _RECORD_TYPES = ("A", "AAAA", "CNAME", "DNAME", "NS", "OPT", "PTR", "SOA", "SRV", "TXT")
 
 
 class StandbyConfig(Struct, frozen=True, kw_only=True):
-    """The first argument of the program, as JSON. The second one is the folder with the node's identity.
+    """The standby's configuration, passed as JSON in the program's first argument.
+
+    The second argument is the folder with the node's identity.
 
     Attributes:
-        owner: as in `Greeting`.
-        path: of the socket at which the next daemon finds the standby.
-        link_fd, socket_fds, pending_fd: inherited from the daemon.
+        owner: the cluster and node that the standby answers for, as in `Greeting`.
+        path: the Unix socket at which the next daemon finds the standby.
+        link_fd, socket_fds, pending_fd: file descriptors inherited from the daemon.
     """
 
     owner: str
@@ -61,16 +63,16 @@ class StandbyConfig(Struct, frozen=True, kw_only=True):
 
 
 class _LastState:
-    """The `StateSource` of a state that no longer changes."""
+    """A `StateSource` for a fixed state that never changes."""
 
     def __init__(self, state: State) -> None:
         self.state = state
 
     def on_touch(self, listener: Callable[[Set[str]], None]) -> None:
-        """Nothing will be touched."""
+        """Do nothing, because the state never changes."""
 
     def off_touch(self, listener: Callable[[Set[str]], None]) -> None:
-        """Nothing was registered."""
+        """Do nothing, because no listener was registered."""
 
 
 class _Tracebacks:
@@ -85,11 +87,14 @@ class _Tracebacks:
             traceback.print_exception(error)
 
     def clear(self, unit: str) -> None:
-        """A printed error stays."""
+        """Do nothing, because a printed error cannot be retracted."""
 
 
 class Standby:
-    """`identity`: a folder that exists as long as the node belongs to its cluster."""
+    """The standby process's main object, which copies the daemon's state and answers once the daemon is gone.
+
+    `identity` is a folder that exists as long as the node belongs to its cluster.
+    """
 
     def __init__(self, config: StandbyConfig, identity: Path) -> None:
         self._config = config
@@ -104,7 +109,7 @@ class Standby:
         self._life = trio.CancelScope()
 
     async def run(self) -> None:
-        """Returns when the standby is no longer wanted."""
+        """Run until the standby is no longer needed."""
         current_part.set(_Tracebacks())
         with self._life:
             async with trio.open_nursery() as nursery:
@@ -116,7 +121,7 @@ class Standby:
             self._path.unlink(missing_ok=True)
 
     async def _follow_daemon(self, nursery: trio.Nursery) -> None:
-        """Copies the records until the daemon ends."""
+        """Apply the daemon's state updates until the daemon exits."""
         async with standby_link.as_stream(socket.socket(fileno=self._config.link_fd)) as link:
             while (received := await standby_link.receive_order(link)) is not None:
                 _, body = received
@@ -129,7 +134,7 @@ class Standby:
                     await link.send_all(standby_link.CONFIRMATION)
 
     def _publish(self) -> socket.socket:
-        """Takes the place of the previous standby in one step, and returns the listening socket."""
+        """Atomically replace the previous standby's Unix socket with a new one, and return the listening socket."""
         listening, new = socket.socket(socket.AF_UNIX), self._path.with_suffix(f".{os.getpid()}")
         new.unlink(missing_ok=True)
         listening.bind(str(new))
@@ -174,7 +179,7 @@ class Standby:
     async def _answer_without_daemons(self, dead: Set[str]) -> None:
         with PendingQueries(self._config.pending_fd) as of_daemon:
             unanswered = list(of_daemon.read())
-        # Queries wait meanwhile, and collections would more than double the time.
+        # Queries are waiting meanwhile, and garbage collection would more than double the decoding time.
         gc.disable()
         state = self._copy.decode()
         gc.freeze()
@@ -198,12 +203,16 @@ class Standby:
                     self._life.cancel()
 
     def _is_wanted(self) -> bool:
-        """Not once it is replaced or the node's data is deleted, nor if a daemon needs the port and cannot ask."""
+        """Return whether the standby should keep running.
+
+        It should not once it has been replaced or the node's data is deleted, or if an old daemon needs the port and
+        has no way to ask for it.
+        """
         return self._is_published() and self._identity.exists() and not is_held_by_old_daemon()
 
 
 def _load_everything() -> None:
-    """Imports what libraries would import at its first use. By then, an upgrade may have replaced their files."""
+    """Preload the modules that libraries import lazily, since an upgrade may replace their files before first use."""
     for name in _RECORD_TYPES:
         dns.rdata.get_rdata_class(dns.rdataclass.IN, dns.rdatatype.from_text(name))  # type: ignore[no-untyped-call]
 

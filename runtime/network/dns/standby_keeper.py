@@ -1,7 +1,8 @@
-"""The daemon's side of the standby (`standby`): starts it, sends it the records, and replaces or ends it.
+"""The daemon's controller for the DNS standby, the process that answers queries while the daemon is down.
 
-Every daemon starts a standby of its own, so that an upgrade replaces it. The previous one ends when the new one has all
-records.
+The controller starts the standby (see `standby`), sends it the DNS-related state, and replaces or terminates it. Every
+daemon starts its own standby, so that an upgrade replaces it. The previous standby is terminated once the new one has
+the complete state.
 """
 
 from __future__ import annotations
@@ -32,28 +33,31 @@ log = structlog.get_logger()
 
 _PROGRAM = "import sys; sys.path.append(sys.argv.pop(1)); from runtime.network.dns.standby import main; main()"
 _DETACH = '"$@" >&2 & echo $!'
-"""The shell ends at once, so that the standby is nobody's child."""
+"""A launcher script whose shell exits at once, so that the standby is not a child of the daemon."""
 _CHECK_S = 10.0
-"""The longest time without a message, by which the daemon notices a standby that hangs."""
+"""The maximum interval between messages, which lets the daemon detect a hung standby."""
 _CONFIRMATION_TIMEOUT_S = 60.0
 _GREETING_TIMEOUT_S = 15.0
 _END_TIMEOUT_S = 5.0
 _BATCH_S = 0.02
-"""The pause after each change, in which further ones are gathered."""
+"""The pause after each update, during which further changes are batched."""
 _POLL_S = 0.02
 
 
 class StandbyError(Exception):
-    """The standby has ended, or hangs."""
+    """The standby has exited or is hung."""
 
 
 def socket_path() -> Path:
-    """Where the standby of this network namespace listens. Only one can have the resolver's port there."""
+    """Return the socket path of this network namespace's standby. Only one standby can hold the DNS port there."""
     return usual_path(f"dns-{os.stat('/proc/self/ns/net').st_ino}.sock")
 
 
 class Predecessor:
-    """The standby that an earlier daemon has left. It answers queries until `pause`, and again after `close`."""
+    """A connection to the standby left by an earlier daemon.
+
+    That standby answers queries until `pause` is called, and resumes after `close`.
+    """
 
     def __init__(
         self, link: socket.socket, process: psutil.Process, greeting: Greeting, sockets: ResolverSockets
@@ -72,7 +76,7 @@ class Predecessor:
             await self._link.receive_some()
 
     async def end(self) -> None:
-        """Lets it finish its answers, and returns when it is gone."""
+        """Terminate the standby after it finishes its pending answers, and wait until it has exited."""
         with trio.move_on_after(_END_TIMEOUT_S):
             with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
                 await standby_link.send_order(self._link, standby_link.END)
@@ -85,7 +89,10 @@ class Predecessor:
 
 
 async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Predecessor | None:
-    """Connects to the standby at `path`; None if none runs. One that hangs is killed, because it holds the port."""
+    """Connect to the standby at `path`, or return None if none is running.
+
+    With `kill_hanging`, a hung standby is killed, because it holds the DNS port.
+    """
     with socket.socket(socket.AF_UNIX) as link:
         link.setblocking(False)
         try:
@@ -106,7 +113,7 @@ async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Predeces
 
 
 async def end_standby(path: Path, *, owner: str | None = None) -> None:
-    """Ends the standby at `path`, and removes its files. With `owner`, only if it answers for that node."""
+    """Terminate the standby at `path` and remove its files. If `owner` is given, only if it serves that node."""
     found = await find_predecessor(path, kill_hanging=owner is None)
     if found is not None:
         try:
@@ -122,12 +129,12 @@ async def end_standby(path: Path, *, owner: str | None = None) -> None:
 
 
 def name_owner(cluster_id: str, node_id: str) -> str:
-    """The `owner` of a node's standby."""
+    """Return the `owner` string that identifies a node's standby."""
     return f"{cluster_id}/{node_id}"
 
 
 class StandbyKeeper:
-    """Keeps the process that answers DNS queries while the daemon is down.
+    """Starts and updates the standby, the process that answers DNS queries while the daemon is down.
 
     Args:
         dead: returns the nodes that gossip considers dead.
@@ -154,7 +161,7 @@ class StandbyKeeper:
         self._process: psutil.Process | None = None
 
     async def meet_predecessor(self) -> Predecessor | None:
-        """The standby that answers for this node. One of another node or cluster is ended."""
+        """Connect to this node's existing standby, if any. A standby of another node or cluster is terminated."""
         found = await find_predecessor(self._path)
         if found is None or found.greeting.owner == self._owner:
             return found
@@ -165,20 +172,20 @@ class StandbyKeeper:
         return None
 
     async def wait_up_to_date(self, predecessor: Predecessor) -> None:
-        """Returns when this node's replica is as new as the predecessor's records."""
+        """Wait until this node's Raft replica is as up to date as the previous standby's state."""
         await self._fsm.watch.wait_for(predecessor.greeting.index)
 
     async def wait_counted_alive(self) -> None:
-        """Returns when the cluster does not count this node as lost."""
+        """Wait until the cluster no longer considers this node lost."""
         index = self._fsm.watch.index
         while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
             index = await self._fsm.watch.wait_past(index)
 
     async def keep(self, sockets: ResolverSockets, pending: PendingQueries, predecessor: Predecessor | None) -> None:
-        """Starts a standby once the node has a task, and keeps it up to date. It takes over when this is cancelled.
+        """Start a standby once the node has a task, and keep it up to date. It takes over when this is cancelled.
 
         Raises:
-            StandbyError, OSError: there is no standby any more; call this again.
+            StandbyError, OSError: the standby is gone; call this again.
         """
         if predecessor is None:
             await self._fsm.watch.wait_until(lambda: any(self._fsm.state.list_node_tasks(self._node_id)))
@@ -190,13 +197,13 @@ class StandbyKeeper:
                     await self._start(other_end, sockets, pending)
                 await self._feed(standby_link.as_stream(own_end), predecessor)
             except Exception:
-                # It would take the end of the connection for the end of the daemon.
+                # Otherwise the standby would mistake the closed connection for the daemon's exit.
                 with trio.CancelScope(shield=True):
                     await self._kill_own()
                 raise
 
     async def remove(self) -> None:
-        """Ends all standbys of this node, after `keep` was cancelled."""
+        """Terminate all of this node's standbys. Call this after `keep` has been cancelled."""
         await self._kill_own()
         await end_standby(self._path)
 
@@ -238,7 +245,7 @@ class StandbyKeeper:
                 log.warning("dns_standby_ends_with_container", reason=str(error))
 
     async def _feed(self, link: trio.SocketStream, predecessor: Predecessor | None) -> None:
-        """Sends all rows, and then each change."""
+        """Send all DNS-related rows to the standby, and then every change to them."""
         changed: set[RowKey] = set()
         due = trio.Event()
         sent = self._fsm.state
@@ -267,7 +274,7 @@ class StandbyKeeper:
             self._fsm.off_write(note)
 
     async def _wait_for(self, due: trio.Event, link: trio.SocketStream) -> None:
-        """Returns when a change or a check is due, or the standby has ended."""
+        """Wait until a change or a liveness check is due, or the standby has exited."""
         with trio.move_on_after(_CHECK_S):
             async with trio.open_nursery() as nursery:
 
@@ -280,7 +287,7 @@ class StandbyKeeper:
                 nursery.cancel_scope.cancel()
 
     async def _send(self, link: trio.SocketStream, keys: Iterable[RowKey]) -> None:
-        """Sends rows of the current state, and waits until the standby has them. Raises StandbyError."""
+        """Send rows of the current state, and wait for the standby to confirm them. Raises StandbyError."""
         updates = state_copy.encode_updates(self._fsm.state, keys, self._fsm.index, self._dead())
         try:
             with trio.fail_after(_CONFIRMATION_TIMEOUT_S):

@@ -1,7 +1,7 @@
-"""The connection between a daemon and a standby.
+"""The protocol between a daemon and a DNS standby, the process that answers queries while the daemon is down.
 
-A daemon has one to the standby that it has started, and for a moment one to the standby of its predecessor. That one
-may be of another version. So the socket's path, the `Greeting` and the orders PAUSE and END must stay as they are.
+A daemon is connected to the standby that it started, and briefly also to the previous daemon's standby, which may be of
+another version. So the socket's path, the `Greeting` and the commands `PAUSE` and `END` must never change.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from msgspec import Struct
 from runtime.network.dns.sockets import ResolverSockets
 
 PAUSE = b"p"
-"""The daemon answers queries from now on, until the connection ends."""
+"""The command to stop answering queries until this connection ends, because the daemon is taking over."""
 END = b"e"
 UPDATE = b"u"
-"""Carries a message of `state_copy.encode_updates`."""
+"""The command that carries a state update from `state_copy.encode_updates`."""
 CONFIRMATION = b"c"
-"""The standby's answer to each commit."""
+"""The standby's acknowledgement of each commit."""
 _HEAD = struct.Struct(">cI")
-"""An order, and the length of its body."""
+"""The frame header: a command and the length of its body."""
 _GREETING_BYTES = 4096
 
 
 class Greeting(Struct, frozen=True):
-    """What a standby sends to whoever connects, together with the resolver's sockets.
+    """The first message that a standby sends on a new connection, together with the resolver's sockets.
 
     Attributes:
         owner: the cluster and the node for which it answers.
-        index: the log index of its records.
+        index: the Raft log index of its copy of the state.
     """
 
     owner: str
@@ -40,12 +40,12 @@ class Greeting(Struct, frozen=True):
 
 
 async def send_order(link: trio.SocketStream, order: bytes, body: bytes = b"") -> None:
-    """Raises BrokenResourceError."""
+    """Send a command and its body to the standby. Raises BrokenResourceError."""
     await link.send_all(_HEAD.pack(order, len(body)) + body)
 
 
 async def receive_order(link: trio.SocketStream) -> tuple[bytes, bytes] | None:
-    """The next order and its body; None when the connection has ended, also within an order."""
+    """Return the next command and its body, or None if the connection has ended, even in mid-command."""
     try:
         order, length = _HEAD.unpack(await _receive_exactly(link, _HEAD.size))
         return order, await _receive_exactly(link, length)
@@ -64,12 +64,12 @@ async def _receive_exactly(link: trio.SocketStream, count: int) -> bytes:
 
 
 def send_greeting(link: socket.socket, greeting: Greeting, sockets: ResolverSockets) -> None:
-    """Does not block on a new connection. Raises OSError."""
+    """Send the greeting and the resolver's sockets. Does not block on a new connection. Raises OSError."""
     socket.send_fds(link, [msgspec.json.encode(greeting)], sockets.fds)
 
 
 async def receive_greeting(link: socket.socket) -> tuple[Greeting, ResolverSockets]:
-    """Raises OSError, and EOFError if the standby has ended."""
+    """Receive the greeting and the resolver's sockets. Raises OSError, or EOFError if the standby has exited."""
     await trio.lowlevel.wait_readable(link)
     text, fds, _, _ = socket.recv_fds(link, _GREETING_BYTES, 2)
     if not text:
@@ -78,12 +78,12 @@ async def receive_greeting(link: socket.socket) -> tuple[Greeting, ResolverSocke
 
 
 def as_stream(link: socket.socket) -> trio.SocketStream:
-    """A stream that takes ownership of `link`."""
+    """Wrap `link` in a trio stream, which takes ownership of it."""
     return trio.SocketStream(trio.socket.from_stdlib_socket(link))
 
 
 def read_peer(link: socket.socket) -> tuple[int, int]:
-    """The process id and the user id at the other end."""
+    """Return the pid and user id of the process at the other end of a Unix socket."""
     credentials = struct.Struct("3i")
     pid, uid, _ = credentials.unpack(link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, credentials.size))
     return pid, uid

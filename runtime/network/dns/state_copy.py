@@ -1,7 +1,8 @@
-"""The standby's copy of the rows on which answers depend. Pure.
+"""The DNS standby's copy of the cluster state rows that DNS answers depend on. Does no I/O.
 
-The standby runs the same code on the same rows as the daemon, so that both answer alike. It keeps the rows encoded,
-which takes a fraction of the memory, until it has to answer.
+The standby is the process that answers queries while the daemon is down. It runs the same code on the same rows as the
+daemon, so both give the same answers. It keeps the rows encoded, which takes a fraction of the memory, until it has to
+answer.
 """
 
 from __future__ import annotations
@@ -45,27 +46,32 @@ RowKey = tuple[str, Any]
 
 
 class Commit(Struct, frozen=True):
-    """The end of a change: the log index of the state, and the nodes that gossip considers dead."""
+    """The marker that completes a batch of updates, with the state's log index and the nodes that gossip considers
+    dead.
+    """
 
     index: int
     dead: frozenset[str]
 
 
 class Update(Struct, frozen=True):
-    """Rows as (table, key, encoded row), where None deletes the row. They take effect together, at the next commit."""
+    """A batch of row changes, which take effect atomically at the next `Commit`.
+
+    Each row is `(table, key, encoded row)`, where None deletes the row.
+    """
 
     rows: list[tuple[str, str | tuple[str, int], bytes | None]]
     commit: Commit | None = None
 
 
 def list_keys(state: State) -> Iterator[RowKey]:
-    """Yields the keys of all rows that a copy of `state` has."""
+    """Yield the keys of all rows of `state` that the standby needs."""
     for table in ROW_TYPES:
         yield from ((table, key) for key in ([""] if table == "cluster" else getattr(state, table)))
 
 
 def encode_updates(state: State, keys: Iterable[RowKey], index: int, dead: Set[str]) -> Iterator[bytes]:
-    """Yields the messages that bring the rows `keys` of a copy to `state`."""
+    """Yield the messages that update the rows `keys` in a copy to match `state`, ending with a commit."""
     remaining = iter(keys)
     while chunk := list(islice(remaining, _ROWS_PER_UPDATE)):
         rows = ((table, key, find_row(state, table, key)) for table, key in chunk)
@@ -75,7 +81,10 @@ def encode_updates(state: State, keys: Iterable[RowKey], index: int, dead: Set[s
 
 
 class StateCopy:
-    """`commit` is the last one that was applied; None while the copy is incomplete."""
+    """The standby's encoded copy of the rows.
+
+    `commit` is the last commit applied, or None while the copy is still incomplete.
+    """
 
     def __init__(self) -> None:
         self._tables: dict[str, dict[Any, bytes]] = {table: {} for table in ROW_TYPES}
@@ -83,7 +92,7 @@ class StateCopy:
         self.commit: Commit | None = None
 
     def apply(self, message: bytes) -> bool:
-        """Takes a message of `encode_updates`, and returns whether it has completed a change."""
+        """Apply a message from `encode_updates`, and return whether it committed a change."""
         update = msgspec.msgpack.decode(message, type=Update)
         self._uncommitted.append(update)
         if update.commit is None:
@@ -98,7 +107,7 @@ class StateCopy:
         return True
 
     def decode(self) -> State:
-        """The state as of the last commit, in which all other tables are empty."""
+        """Decode the rows into a `State` as of the last commit. Tables that are not copied are empty."""
         tables: dict[str, Any] = {}
         for table, rows in self._tables.items():
             decoder = msgspec.msgpack.Decoder(ROW_TYPES[table])

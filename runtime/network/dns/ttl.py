@@ -1,4 +1,4 @@
-"""Finds and lowers the TTLs in an encoded DNS message, so that a cached answer ages without being decoded. Pure.
+"""Find and lower the TTLs in an encoded DNS message, so that a cached answer can age without being decoded.
 
 Message format: RFC 1035 §4.1. An OPT record is skipped: its TTL field holds flags (RFC 6891 §6.1.3).
 """
@@ -16,7 +16,7 @@ _POINTER = 0xC0
 
 
 def ttls(wire: bytes) -> list[tuple[int, int]]:
-    """The offset and the value in seconds of each record's TTL.
+    """Return the offset and the value in seconds of each record's TTL.
 
     Raises:
         ValueError: the message is cut off.
@@ -41,7 +41,10 @@ def ttls(wire: bytes) -> list[tuple[int, int]]:
 
 
 def aged(wire: bytes, ttls: Iterable[tuple[int, int]], seconds: int) -> bytes:
-    """The message with each TTL lowered by `seconds`, at least to 0. `ttls`: as the function of this name returns."""
+    """Return the message with each TTL lowered by `seconds`, but not below 0.
+
+    The argument `ttls` is the result of the function of the same name.
+    """
     result = bytearray(wire)
     for at, ttl in ttls:
         result[at : at + 4] = max(0, ttl - seconds).to_bytes(4, "big")
@@ -49,7 +52,7 @@ def aged(wire: bytes, ttls: Iterable[tuple[int, int]], seconds: int) -> bytes:
 
 
 def _after_name(wire: bytes, at: int) -> int:
-    """The offset behind the name that begins at `at`."""
+    """Return the offset just after the name that begins at `at`."""
     while True:
         length = wire[at]
         if length & _POINTER == _POINTER:

@@ -1,4 +1,4 @@
-"""Forwards queries to the machine's own resolvers, in the order and with the search domains that its C library uses."""
+"""Forward DNS queries to the host's own resolvers, with the same order and search domains as its C library."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.network.dns.framing import receive_message, send_message
 from runtime.network.dns.resolv_conf import ResolvConf
 
 ROUNDS = 2
-"""How often each resolver is asked."""
+"""How many times each resolver is tried."""
 _DATAGRAM_BYTES = 65535
 _PORT = 53
 _RCODE, _NOERROR, _NXDOMAIN, _REFUSED = 0x0F, 0, 3, 5
@@ -33,14 +33,14 @@ class NoResolver(NoAnswer):
 
 
 class Timeouts(Struct, frozen=True):
-    """The timeouts of queries to other resolvers.
+    """The timeouts for queries to upstream resolvers.
 
     Attributes:
-        server_s: the wait for one resolver before the next one is asked as well.
-        total_s: the wait for all resolvers. Docker's embedded resolver asks the next node's resolver after 4 s.
-        silent_s: a resolver that misses `server_s`, and has answered no query for this long, counts as silent for this
-            long. A silent resolver is still asked, but the next one is asked at the same time. One that is slow with a
-            single name is not silent, because the next resolver may not know the names that it knows.
+        server_s: how long to wait for one resolver before also asking the next.
+        total_s: how long to wait for all resolvers. Docker's embedded resolver asks the next node's resolver after 4 s.
+        silent_s: a resolver that misses `server_s`, and has answered no query for this long, is marked silent for this
+            long. A silent resolver is still asked, but the next resolver is asked at the same time. A resolver that is
+            slow for just one name is not marked, because the next resolver may not know the same names.
         outage_s: replaces `total_s` while all resolvers are silent. The machine may have no network at all, and C
             libraries repeat their query several times after a SERVFAIL.
     """
@@ -52,7 +52,7 @@ class Timeouts(Struct, frozen=True):
 
 
 class Upstream:
-    """`conf` returns the machine's current configuration."""
+    """A client for the host's upstream resolvers. `conf` returns the host's current resolver configuration."""
 
     def __init__(self, conf: Callable[[], ResolvConf], *, port: int = _PORT, timeouts: Timeouts | None = None) -> None:
         self._conf = conf
@@ -63,8 +63,9 @@ class Upstream:
         self._outage_until_s = 0.0
 
     async def ask(self, query: bytes, *, tcp: bool) -> bytes:
-        """Forwards an encoded query and returns the encoded answer, with the query's id. Short names are also looked up
-        in the machine's search domains.
+        """Forward an encoded query and return the encoded answer, with the query's id.
+
+        Short names are also looked up in the host's search domains.
 
         Raises:
             NoAnswer: no resolver answered in time.
@@ -79,12 +80,15 @@ class Upstream:
                 return answer if name == asked else _as_alias(message, query, answer, tcp=tcp)
         if all(answer[3] & _RCODE in DENIALS for answer in answers.values()) or len(answers) == 1:
             return answers[asked]
-        # A domain that could not be searched may have the name. As in glibc, the answer is then an error, no denial.
+        # The name may exist in a domain that could not be searched. As in glibc, the result is then an error, not
+        # NXDOMAIN.
         return query[:2] + records.failure(query)
 
     async def _ask(self, servers: Sequence[str], query: bytes, *, tcp: bool) -> bytes:
-        """The first conclusive answer of a server. If all servers answer inconclusively, the answer with the lowest
-        code, so that REFUSED ranks last.
+        """Ask the servers and return the first conclusive answer.
+
+        If all servers answer inconclusively, returns the answer with the lowest response code, so that REFUSED ranks
+        last.
 
         Raises:
             NoAnswer: a server did not answer in time, and no other answer is conclusive.
@@ -137,7 +141,7 @@ class Upstream:
         return self._silent_until_s.get(server, 0.0) > trio.current_time()
 
     async def _wait_for(self, server: str, ended: trio.Event) -> None:
-        """Returns when the server's query has `ended`, or when the next server is due to be asked as well."""
+        """Wait until the server's query has ended, or until it is time to also ask the next server."""
         with trio.move_on_after(self._timeouts.server_s) as timeout:
             await ended.wait()
         if timeout.cancelled_caught and not self._answered_recently(server):
@@ -164,7 +168,7 @@ class Upstream:
 
 
 def _as_alias(message: dns.message.Message, query: bytes, answer: bytes, *, tcp: bool) -> bytes:
-    """The answer for an expanded name, as an answer to `query`; `message` is the same query, parsed."""
+    """Convert the answer for an expanded name into an answer to `query`. `message` is the same query, parsed."""
     limit = records.TCP_BYTES if tcp else records.udp_limit(message)
     try:
         return query[:2] + records.encoded(search.as_alias(message, answer), limit).variants[0]
@@ -174,14 +178,17 @@ def _as_alias(message: dns.message.Message, query: bytes, answer: bytes, *, tcp:
 
 
 def _is_conclusive(answer: bytes) -> bool:
-    """Whether the answer says if the name exists. An empty answer of a server that is neither authoritative nor
-    recursive does not (a lame delegation, RFC 1912 §2.8)."""
+    """Return whether the answer establishes if the name exists.
+
+    An empty answer from a server that is neither authoritative nor recursive does not (a lame delegation, RFC 1912
+    §2.8).
+    """
     code, is_authoritative, is_recursive = answer[3] & _RCODE, answer[2] & 0x04, answer[3] & 0x80
     return code == _NXDOMAIN or (code == _NOERROR and bool(answer[6:8] != bytes(2) or is_authoritative or is_recursive))
 
 
 def _is_answer_to(query: bytes, answer: bytes) -> bool:
-    """Whether both have the same id and, regardless of case, the same question."""
+    """Return whether `answer` has the same id as `query` and, ignoring case, the same question."""
     end = _question_end(query)
     if len(answer) < end or answer[:2] != query[:2] or not answer[2] & 0x80:
         return False

@@ -1,11 +1,12 @@
-"""Rules that replace a connection's destination (a frontend) with the address of one of its backends. Pure.
+"""Build the nftables DNAT rules that load-balance connections from a frontend to its backends. Does no I/O.
 
-Each frontend has its own chain, found through a verdict map: the cost per connection does not grow with the number of
-services, and a changed backend changes one chain. The order in which a weighted round visits the backends is computed
-beforehand.
+A frontend is a published port or a port of a service's virtual IP address. Each frontend has its own chain, found
+through a verdict map, so the cost per connection does not grow with the number of services, and a backend change
+touches only one chain. The order of weighted round-robin is precomputed.
 
-A group of ports has one chain, too. It is found by a rule that has the group's ranges, so that its size costs nothing.
-A virtual address may have a further chain for all its other ports and protocols, which replaces only the address.
+A port group (a large port range) also has a single chain. It is reached by one rule that matches the group's ranges, so
+the group's size costs nothing. A virtual address may have an additional chain for all its other ports and protocols,
+which rewrites only the address.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from runtime.network.routes import Backend, Frontend, Route, ServiceAddress
 ADDRESSES, PORTS, HAIRPINS = "service_addresses", "published_ports", "own_pairs"
 """Names in the kernel's table: the verdict maps of virtual addresses and published ports, and the set `hairpins`."""
 ALL_PORTS = "whole_addresses"
-"""The name of the verdict map of virtual addresses that lead to replicas on all ports."""
+"""The name of the verdict map of virtual addresses that forward all ports to replicas."""
 MAX_TURNS = 256
-"""The longest round of one frontend; weights that add up to more are rounded."""
+"""The maximum length of one frontend's round-robin cycle. Weights with a larger sum are scaled down."""
 BEFORE_DOCKER = -110
 """Docker's own DNAT rules have priority -100 (dstnat)."""
 _BEFORE_MASQUERADE = 90
@@ -58,11 +59,11 @@ class LocalOverlay(Struct, frozen=True, kw_only=True):
 
 
 def kernel_can_balance(route: Route, overlay: LocalOverlay) -> bool:
-    """Whether the kernel supports the route's policy and reaches all of its backends.
+    """Return whether the kernel supports the route's balancing policy and can reach all of its backends.
 
     The kernel does not count connections, cannot send a PROXY header, and loses session affinity when backends change.
-    It cannot skip a failing backend, either. Their nodes probe the replicas, but only the user-space proxy notices that
-    an external endpoint fails.
+    It cannot skip a failing backend, either. Replicas are probed by their own nodes, but only the userspace proxy
+    notices that an external endpoint is failing.
     """
     policy = route.policy
     if policy.checked and any(not backend.node_id for backend in route.backends):
@@ -86,7 +87,7 @@ def chain_name(frontend: Frontend) -> str:
 
 
 def map_key(frontend: SinglePort) -> tuple[str | int, ...]:
-    """The key of a frontend in its verdict map."""
+    """Return the key of a frontend in its verdict map."""
     if isinstance(frontend, ServiceAddress):
         return frontend.virtual_ip, frontend.protocol, frontend.port
     if frontend.address:
@@ -99,7 +100,7 @@ def map_name(frontend: SinglePort) -> str:
 
 
 def is_redirected(frontend: Frontend) -> bool:
-    """Whether the kernel can redirect connections to `frontend`. It cannot for IPv6 and for loopback addresses."""
+    """Return whether the kernel can redirect connections to `frontend`. It cannot for IPv6 or loopback addresses."""
     frontend = first_port(frontend)
     if isinstance(frontend, ServiceAddress) or not frontend.address:
         return True
@@ -108,9 +109,9 @@ def is_redirected(frontend: Frontend) -> bool:
 
 
 def _condition(frontend: Frontend) -> list[Expression]:
-    """What the rule of a frontend matches besides the key of its map.
+    """Return the match conditions that a frontend's rule needs in addition to its map key.
 
-    A published address may be that of another machine.
+    A port published on a specific address must check that the address is local, since it may belong to another machine.
     """
     frontend = first_port(frontend)
     protocol = match.equal(match.PROTOCOL, frontend.protocol)
@@ -119,7 +120,7 @@ def _condition(frontend: Frontend) -> list[Expression]:
 
 
 def backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
-    """Sends each connection to the next backend; None if there is no backend."""
+    """Return the chain that sends each connection to the next backend, or None if there is no backend."""
     backends = turns(route, overlay)
     if not backends:
         return None
@@ -135,7 +136,7 @@ def address_chain_name(virtual_ip: str) -> str:
 
 
 def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
-    """Sends each connection to the same port of the next backend; None if there is no backend."""
+    """Return the chain that sends each connection to the same port of the next backend, or None if there is none."""
     backends = turns(route, overlay)
     if not backends:
         return None
@@ -145,7 +146,7 @@ def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
 
 
 def _turn(route: Route, count: int, family: Family = IPV4) -> Expression:
-    """A number below `count` for each connection."""
+    """Return the nft expression that picks an index below `count` for each connection, by the route's strategy."""
     if route.policy.strategy == Strategy.IP_HASH:
         return {"jhash": {"mod": count, "seed": 1, "expr": match.source(family)}}
     mode = "random" if route.policy.strategy == Strategy.RANDOM else "inc"
@@ -153,10 +154,10 @@ def _turn(route: Route, count: int, family: Family = IPV4) -> Expression:
 
 
 def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], family: Family = IPV4) -> Chain:
-    """Replaces the address, and the port only where the containers have other numbers.
+    """Return a port group's chain, which rewrites the address, and the port only if the container's port differs.
 
-    nftables cannot add to a port, so other numbers take a map. Revisions may differ in their numbers. Each rule then
-    takes its share of the connections that reach it.
+    nftables cannot add an offset to a port, so different port numbers need a map. Revisions may have different offsets.
+    In that case there is a rule for each offset, which takes its share of the connections that reach it.
     """
     addresses_by_shift: dict[int, list[str]] = {}
     for backend in backends:
@@ -177,7 +178,7 @@ def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], fam
 
 
 def group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, ...]:
-    """The rule of the base chains that sends connections to `numbers`, which are ports of `group`, to its chain."""
+    """Return the base chain rule that sends connections to the ports `numbers` of `group` to the group's chain."""
     address = port_address(group.first)
     anywhere = [match.TARGET_IS_THIS_NODE, match.unequal(match.TARGET, match.network(_LOOPBACK))]
     return (
@@ -188,19 +189,19 @@ def group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, 
 
 
 def match_ports(protocol: str, numbers: Collection[int]) -> tuple[Expression, ...]:
-    """The conditions for packets of `protocol` to one of the ports `numbers`."""
+    """Return the match conditions for packets of `protocol` to any of the ports `numbers`."""
     ports = [first if first == last else {"range": [first, last]} for first, last in number_ranges(numbers)]
     return match.equal(match.PROTOCOL, protocol), match.equal(match.PORT, {"set": ports})
 
 
 def proxy_chain(frontend: Frontend, overlay: LocalOverlay, port: int) -> Chain:
-    """Sends connections to this node's user-space proxy, which listens on `port` of the gateway address."""
+    """Return the chain that redirects connections to the userspace proxy, on `port` of the gateway address."""
     translate: Expression = {"dnat": {"family": "ip", "addr": overlay.gateway, "port": port}}
     return Chain(((*_condition(frontend), translate),))
 
 
 def turns(route: Route, overlay: LocalOverlay) -> list[Backend]:
-    """One round of the balancing: each backend appears in proportion to its weight."""
+    """Return one cycle of weighted round-robin, in which each backend appears in proportion to its weight."""
     weighted = [(b, w) for b, w in zip(route.backends, route.weights, strict=True) if w > 0]
     if route.policy.prefer_local and any(backend.node_id == overlay.node_id for backend, _ in weighted):
         weighted = [(backend, weight) for backend, weight in weighted if backend.node_id == overlay.node_id]
@@ -213,16 +214,16 @@ def turns(route: Route, overlay: LocalOverlay) -> list[Backend]:
 
 
 def hairpins(addresses: Sequence[str]) -> NamedSet:
-    """The source and destination of connections in which a container reaches itself through a frontend."""
+    """Return the set of (source, destination) pairs for hairpin connections, where a container reaches itself."""
     return NamedSet(type=("ipv4_addr", "ipv4_addr"), elements={(address, address): None for address in addresses})
 
 
 def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, ...]] = ()) -> dict[str, Chain]:
-    """The chains that the kernel calls for incoming, locally created and outgoing connections.
+    """Return the chains hooked into the kernel for incoming, locally created and outgoing connections.
 
-    All are of type nat, which only the first packet of a connection passes. Three chains of type filter with one rule
-    each would be passed by every packet, and reduced the throughput between nodes by an eighth. For this reason a
-    virtual address without a backend is rejected in nat chains, too, which requires Linux 5.9.
+    All are of type nat, which only the first packet of a connection traverses. Three chains of type filter, with one
+    rule each, would be traversed by every packet, and were measured to reduce throughput between nodes by an eighth.
+    For this reason a virtual address without a backend is also rejected in the nat chains, which requires Linux 5.9.
     """
     frontend_address = match.concatenation(match.TARGET, match.PROTOCOL, match.PORT)
     frontend_port = match.concatenation(match.PROTOCOL, match.PORT)
@@ -247,10 +248,10 @@ def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, .
 
 
 def _source_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
-    """Replace the client's address where answers would not return through this node otherwise.
+    """Return the SNAT rules for connections whose replies would otherwise not return through this node.
 
-    That is the case where the container is on another node and the client is not in the overlay. It does not matter
-    whether the client is a host elsewhere or a program of this machine.
+    That is the case if the container is on another node and the client is not in the overlay, whether the client is a
+    remote host or a program on this machine.
     """
     hairpin = (
         match.TRANSLATED,
@@ -259,8 +260,8 @@ def _source_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
     )
     to_other_nodes = (
         match.unequal(match.TARGET, match.network(overlay.subnet)),
-        # `masquerade` would use the address of the outgoing link. Other nodes let overlay addresses pass, and answer to
-        # them by the same way as to this node's containers.
+        # `masquerade` would use the address of the outgoing link. Other nodes accept overlay addresses, and route
+        # replies to them the same way as to this node's containers.
         {"snat": {"addr": overlay.gateway}},
     )
     from_outside = [match.unequal(match.SOURCE, match.network(range_)) for range_ in overlay.ranges]
@@ -272,7 +273,7 @@ def _source_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
         (match.SOURCE_IS_THIS_NODE, match.equal(match.TARGET, match.network(range_)), *from_outside, *to_other_nodes)
         for range_ in overlay.ranges
     ]
-    # An unfiltered bridge would carry the answers of a local backend past the rule that restores the virtual address.
+    # An unfiltered bridge would carry a local backend's replies past the rule that restores the virtual address.
     within_node = (match.TRANSLATED, match.equal(match.SOURCE, match.network(overlay.subnet)))
     to_local = match.equal(match.TARGET, match.network(overlay.subnet))
     # Other nodes then check this node's containers, and cannot see that a connection came through a published port.

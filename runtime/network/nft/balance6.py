@@ -1,7 +1,7 @@
-"""Rules that lead IPv6 clients of ports with the mode `host` to this node's replicas, if these have IPv6. Pure.
+"""Build the nftables rules that send IPv6 clients of `host`-mode ports to this node's IPv6 replicas.
 
-The daemon's proxy serves all other IPv6 clients of published ports, and hides their addresses. Among them are
-containers and link-local clients, whose answers would not pass these rules.
+The daemon's userspace proxy serves all other IPv6 clients of published ports, and hides their addresses. They include
+containers and link-local clients, whose replies would not pass through these rules. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _LINK_LOCAL = "fe80::/10"
 
 
 class LocalPorts6:
-    """Keeps the chains for these ports.
+    """Maintains the IPv6 chains for this node's `host`-mode ports.
 
     Attributes:
         chains: by name; empty if there is no such port.
@@ -47,9 +47,9 @@ class LocalPorts6:
         """Bring `chains` up to date.
 
         Args:
-            routes: those of the ports with the mode `host`, as this node serves them.
+            routes: the routes of the `host`-mode ports, as this node serves them.
             ranges: the IPv6 ranges of the overlay.
-            taken: published ports that other programs hold, and keep.
+            taken: published ports that other programs hold, which are left to those programs.
         """
         found: dict[PortGroup, Route] = {}
         for frontend, route in routes.items():
@@ -69,19 +69,19 @@ class LocalPorts6:
         self.chains = _make_chains(found, overlay, ranges) if found else {}
 
     def take_changed_udp(self) -> dict[Frontend, Set[Endpoint]]:
-        """The UDP ports whose backends have changed since the last call, with the backends that they have now."""
+        """Return the UDP ports whose backends have changed since the last call, with their current backends."""
         changed, self._changed_udp = self._changed_udp, {}
         return changed
 
 
 def _get_address6(state: State, backend: Backend) -> str:
-    """The IPv6 address of a replica; "" if it has none."""
+    """Return a replica's IPv6 address, or "" if it has none."""
     task = state.tasks.get(backend.task_id)
     return "" if task is None else task.status.ip6_address or ""
 
 
 def _has_ipv6(frontend: Frontend, route: Route) -> bool:
-    """Whether clients on other machines reach the port by an address of IPv6 that is not link-local."""
+    """Return whether clients on other machines can reach the port at an IPv6 address that is not link-local."""
     if not (text := port_address(first_port(frontend))):
         return not route.exposure.is_ipv4_only
     address = ipaddress.ip_address(text)
@@ -89,7 +89,7 @@ def _has_ipv6(frontend: Frontend, route: Route) -> bool:
 
 
 def _make_group(frontend: Frontend, taken: Set[PublishedPort]) -> PortGroup:
-    """The ports of `frontend` that no other program holds. A single port becomes a group of one."""
+    """Return the ports of `frontend` that no other program holds, as a group. A single port becomes a group of one."""
     first = first_port(frontend)
     numbers = frontend.numbers if isinstance(frontend, PortGroup) else frozenset((port_number(first),))
     place = first.protocol, port_address(first) or ALL_IPV6

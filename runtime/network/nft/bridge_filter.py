@@ -1,4 +1,4 @@
-"""Settings of the containers' bridge that the rules depend on: its switches in sysfs, and hairpin mode of its ports."""
+"""Configure the containers' bridge so that nftables rules work: its sysfs netfilter switches and hairpin mode."""
 
 from __future__ import annotations
 
@@ -22,14 +22,17 @@ _PORT_SETTINGS, _HAIRPIN = 12, 4
 """IFLA_PROTINFO and IFLA_BRPORT_MODE (linux/if_link.h)."""
 _READ_BYTES = 8192
 _PROOF_S, _RETRY_S = 600.0, 15.0
-"""How long a passed and a failed probe count. Each probe writes a few lines to the kernel's log."""
+"""How long the result of a passed and of a failed probe is cached. Each probe writes a few lines to the kernel's
+log.
+"""
 _NO_BRIDGE_PORT = (errno.ENODEV, errno.EOPNOTSUPP, errno.EINVAL)
 """The link is gone (ENODEV), or is no longer a port of a bridge."""
 
 
 def enable_hairpin(port: str) -> None:
-    """Lets a bridge send packets back through the port that they came from. Ignores links that are no bridge port.
-    Blocks briefly. Raises OSError.
+    """Enable hairpin mode on a bridge port, so that packets can go back out through the port they came from.
+
+    Links that are not bridge ports are ignored. Blocks briefly. Raises OSError.
 
     Writing to the port's `hairpin_mode` file in sysfs would do the same. But while another process changes links, the
     kernel restarts each such write until the other is done: 7 ms of CPU per container start.
@@ -49,7 +52,7 @@ def enable_hairpin(port: str) -> None:
 
 
 class BridgeProof:
-    """Probes the bridge, and does so again whenever the result may have changed."""
+    """Verifies that nftables rules apply on the bridge, and probes again whenever the result may have changed."""
 
     def __init__(self, bridge: str) -> None:
         self._bridge = bridge
@@ -58,7 +61,7 @@ class BridgeProof:
         self._problem: str | None = None
 
     async def check(self, *, has_ipv6: bool) -> str | None:
-        """Returns why rules do not apply between the bridge's ports; None if a probe has shown that they do."""
+        """Return why rules do not apply between the bridge's ports, or None if a probe has shown that they do."""
         families = (IPV4, IPV6) if has_ipv6 else (IPV4,)
         if self._read_settings(families) != self._probed or trio.current_time() >= self._next_probe_s:
             await trio.to_thread.run_sync(bridge_probe.load_module)
@@ -72,7 +75,7 @@ class BridgeProof:
         return self._problem
 
     def _read_settings(self, families: Iterable[Family]) -> tuple[str, ...]:
-        """What the result depends on: the bridge itself, its switch, and the module's."""
+        """Read the inputs that the probe's result depends on: the bridge's index, its switches and the module's."""
         folder, values = _LINKS / self._bridge, []
         switches: list[Path] = []
         for name in (f"{family.table}tables" for family in families):
@@ -86,8 +89,11 @@ class BridgeProof:
 
 
 class BridgeFilter:
-    """Makes packets between containers of one bridge pass the rules, and lets a container reach itself through a
-    virtual address. The latter is a setting of each port; ports come and go with containers."""
+    """Configures a bridge so that traffic between its containers passes through the nftables rules.
+
+    It also enables hairpin mode, which lets a container reach itself through a virtual address. That is a per-port
+    setting, and ports come and go with containers.
+    """
 
     def __init__(
         self, bridge: str, *, links: Path = _LINKS, enable_hairpin: Callable[[str], None] = enable_hairpin
@@ -104,11 +110,11 @@ class BridgeFilter:
         return self._index is not None
 
     def refresh(self) -> bool:
-        """Looks for the bridge. Returns whether it was created, removed or replaced since the last call."""
+        """Check for the bridge, and return whether it was created, removed or replaced since the last call."""
         try:
             index = (self._folder / "ifindex").read_text()
         except OSError:
-            # A link that is being removed still has its folder, and answers with EINVAL or ENODEV.
+            # A link that is being removed still has its folder, but reads fail with EINVAL or ENODEV.
             index = None
         if index == self._index:
             return False
@@ -116,8 +122,10 @@ class BridgeFilter:
         return True
 
     async def ensure(self, *, check_all: bool) -> str | None:
-        """Configures new ports; with `check_all` all ports and the bridge itself, since other programs may have changed
-        them. Returns the problem if it fails."""
+        """Configure the bridge's new ports. Returns an error message, or None on success.
+
+        With `check_all`, all ports and the bridge itself are checked, since other programs may have changed them.
+        """
         try:
             # Listing names does not wait for the kernel's lock on links, but changing a link does: hence the thread.
             ports = frozenset(os.listdir(self._folder / "brif"))

@@ -1,7 +1,8 @@
-"""Proves with real packets that the kernel's rules apply between the ports of a bridge.
+"""Verify with real packets that nftables rules apply to traffic between the ports of a bridge.
 
-They apply only with the module br_netfilter, which Docker 27.3 and later do not load. The bridge's switches exist and
-accept a 1 without it, so only packets show the truth. All functions block: run them in a thread.
+They apply only with the kernel module br_netfilter, which Docker 27.3 and later do not load. The bridge's sysfs
+switches exist and accept a 1 even without the module, so only a packet test is reliable. All functions block: run them
+in a thread.
 """
 
 from __future__ import annotations
@@ -30,13 +31,17 @@ from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Command, Family, Hook
 T = TypeVar("T")
 MODULE = "br_netfilter"
 SETTINGS = Path("/proc/sys/net/bridge")
-"""Exists while the module is loaded."""
+"""This directory exists while the module is loaded."""
 _TABLE = "hivemind_probe"
 _ADDRESSES = {IPV4: ("169.254.83.1", "169.254.83.2"), IPV6: ("100::1", "100::2")}
-"""The client and the server. No container gets a link-local IPv4 address, or one of the discard range (RFC 6666)."""
+"""The probe's client and server addresses. No container gets a link-local IPv4 address, or one in the discard range
+(RFC 6666).
+"""
 _CONTROL_PORT = 1
 _DROPPING = {2: Hook("filter", "forward", -6), 3: Hook("nat", "postrouting", 79)}
-"""The hook that drops the packets to each port: policies use the first one, networks the second."""
+"""For each test port, the hook that drops packets to it. Policies use the first hook, and network isolation the
+second.
+"""
 _LONGEST_S, _RESEND_S = 10.0, 0.05
 # linux/rtnetlink.h, linux/if_link.h, linux/veth.h
 _NEW_LINK, _DELETE_LINK, _SET_LINK, _NEW_ADDRESS, _CREATE = 16, 17, 19, 20, 0x600
@@ -46,7 +51,7 @@ _GET_MTU = 0x8921
 
 
 def load_module() -> None:
-    """Loads br_netfilter if it is missing. `probe` shows whether that has worked."""
+    """Try to load br_netfilter if it is missing. `probe` shows whether that has worked."""
     # A daemon in a container has neither modprobe nor the modules, but sees the machine's first process.
     for command in (["modprobe", MODULE], ["chroot", "/proc/1/root", "modprobe", MODULE]):
         if not SETTINGS.exists():
@@ -55,9 +60,10 @@ def load_module() -> None:
 
 
 def probe(bridge: str, family: Family = IPV4) -> str | None:
-    """Sends packets between two new network namespaces on `bridge`. Returns why rules cannot be trusted there.
+    """Send test packets between two new network namespaces on `bridge`, to check that rules apply.
 
-    Returns None only if control packets have passed, and those that a rule drops have not, both of UDP and of TCP.
+    Returns None only if, for both UDP and TCP, the control packets arrived and the packets that a rule drops did not.
+    Otherwise returns why the rules cannot be trusted.
     """
     try:
         passed = _send_through(bridge, family)
@@ -75,7 +81,7 @@ def probe(bridge: str, family: Family = IPV4) -> str | None:
 
 
 def _send_through(bridge: str, family: Family) -> set[int]:
-    """The ports that packets have reached. Raises OSError."""
+    """Send the test packets and return the ports that they reached. Raises OSError."""
     with ExitStack() as cleanup:
         index = socket.if_nametoindex(bridge)
         client, server = _ADDRESSES[family]
@@ -106,7 +112,8 @@ def _send_through(bridge: str, family: Family) -> set[int]:
             for caller, port in zip(callers, ports, strict=True):
                 caller.connect_ex((server, port))
 
-        # The first control shows that the path is up. The other packets are sent ahead of the next ones.
+        # The first control packet shows that the path is up. The test packets are then sent ahead of the later control
+        # packets.
         steps = (udp, partial(send_datagrams, _CONTROL_PORT)), (udp, partial(send_datagrams, *ports)), (tcp, send_syns)
         passed = set[int]()
         for receiver, send in steps:
@@ -118,7 +125,7 @@ def _send_through(bridge: str, family: Family) -> set[int]:
 
 
 def _send_until_control(send: Callable[[], None], receiver: socket.socket, bridge: int, end_s: float) -> set[int]:
-    """Calls `send` until the raw socket has a packet to the control port, or until `end_s`. Returns the ports seen.
+    """Call `send` until the raw socket gets a packet for the control port or `end_s` passes, and return the ports seen.
 
     Raises OSError as soon as the link with the index `bridge` is gone.
     """
@@ -136,7 +143,7 @@ def _send_until_control(send: Callable[[], None], receiver: socket.socket, bridg
 
 
 def _apply(commands: list[Command]) -> None:
-    """Runs commands for Hivemind's table on the probe's own table. Raises OSError."""
+    """Run nft commands, retargeted from Hivemind's table to the probe's own table. Raises OSError."""
     for command in commands:
         for kind, fields in next(iter(command.values())).items():
             fields["name" if kind == "table" else "table"] = _TABLE
@@ -147,9 +154,9 @@ def _apply(commands: list[Command]) -> None:
 
 
 def _attach(bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup: ExitStack) -> list[socket.socket]:
-    """Sockets at `address` in a new namespace on `bridge`, one for each type and protocol in `kinds`.
+    """Create a network namespace on `bridge` with `address`, and open a socket in it for each entry of `kinds`.
 
-    The namespace ends with its last socket.
+    Each entry is a socket type and a protocol. The namespace is destroyed when its last socket closes.
     """
     family, prefix = (socket.AF_INET6, 126) if ":" in address else (socket.AF_INET, 30)
     name, master = f"hmprobe{secrets.token_hex(4)}", socket.if_nametoindex(bridge)

@@ -1,4 +1,7 @@
-"""Computes this node's rulesets from a State, updating only the parts whose input changed. Pure."""
+"""Compute this node's nftables rulesets from the cluster state, updating only the parts whose input changed.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ _MAP_TYPES = {
 
 
 def local_overlay(state: State, node_id: str) -> LocalOverlay | None:
-    """None if the node is not in the overlay."""
+    """Return the overlay network as this node sees it, or None if the node is not in the overlay."""
     node = state.nodes.get(node_id)
     if node is None or node.subnet is None or node.facts.overlay is OverlayMode.OFF:
         return None
@@ -55,7 +58,7 @@ def local_overlay(state: State, node_id: str) -> LocalOverlay | None:
 
 
 def _own_subnet6(state: State, node_id: str) -> str | None:
-    """None if the node has no IPv6 in the overlay."""
+    """Return the node's IPv6 subnet, or None if it has no IPv6 in the overlay."""
     own = state.nodes.get(node_id)
     if own is None:
         return None
@@ -64,7 +67,7 @@ def _own_subnet6(state: State, node_id: str) -> str | None:
 
 
 def local_subnet6(state: State, node_id: str) -> LocalSubnet | None:
-    """None if the node has no IPv6 in the overlay."""
+    """Return the node's IPv6 `LocalSubnet`, or None if it has no IPv6 in the overlay."""
     own = _own_subnet6(state, node_id)
     if own is None:
         return None
@@ -73,7 +76,7 @@ def local_subnet6(state: State, node_id: str) -> LocalSubnet | None:
 
 
 def _observe_tasks(state: State, unreported: Mapping[str, TaskReport]) -> dict[str, Task]:
-    """The tasks with their reports, by id, as far as these have news about addresses."""
+    """Return the tasks whose uncommitted local reports change their addresses, with the reports applied, by id."""
     observed = {}
     for task_id, report in unreported.items():
         stored = state.tasks.get(task_id)
@@ -103,7 +106,7 @@ class Compiler:
         self._begin()
 
     def _begin(self) -> None:
-        """From nothing: the next `update` considers all apps."""
+        """Reset all cached state, so that the next `update` considers all apps."""
         self._table = RouteTable(self._node_id)
         self._addresses = AddressTable()
         self._state = State()
@@ -137,7 +140,7 @@ class Compiler:
         own_networks: Iterable[OwnNetwork] = (),
         unreported: Mapping[str, TaskReport] | None = None,
     ) -> Ruleset | None:
-        """Takes all steps of `update_in_steps` at once."""
+        """Run `update_in_steps` to completion."""
         return run_steps(self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported))
 
     def update_in_steps(
@@ -149,7 +152,7 @@ class Compiler:
         own_networks: Iterable[OwnNetwork] = (),
         unreported: Mapping[str, TaskReport] | None = None,
     ) -> Steps[Ruleset | None]:
-        """Brings the rulesets up to date and returns `ruleset`.
+        """Bring the rulesets up to date and return `ruleset`.
 
         Args:
             touched_apps: the apps written to since the last call.
@@ -205,15 +208,15 @@ class Compiler:
 
     @property
     def restricts(self) -> bool:
-        """Whether the rules enforce any network or policy."""
+        """Whether the rules enforce any network isolation or network policy."""
         return bool(self._policy_rules.chains) or any(rules.chains for rules in self._network_rules.values())
 
     def take_changed_udp(self) -> tuple[LocalOverlay | None, dict[Frontend, Set[Endpoint]]]:
-        """The overlay, and the UDP frontends that lost a backend since the last call, with their current backends."""
+        """Return the overlay, and the UDP frontends that lost a backend since the last call, with their backends."""
         return self._overlay, self._udp_backends.take_changed()
 
     def take_opened_udp(self) -> list[Frontend]:
-        """The UDP ports of the mode `host` that got their first backend since the last call."""
+        """Return the `host`-mode UDP ports that got their first backend since the last call."""
         return self._udp_backends.take_opened()
 
     def take_changed_udp6(self) -> dict[Frontend, Set[Endpoint]]:
@@ -262,7 +265,7 @@ class Compiler:
             self._chain_by_key[balance.map_name(frontend)][balance.map_key(frontend)] = chain_name
 
     def _update_address(self, address: str, overlay: LocalOverlay) -> None:
-        """Updates the chain for all ports of a virtual address that have none of their own."""
+        """Update a virtual address's catch-all chain, which handles the ports that have no chain of their own."""
         route, name = self._addresses.routes.get(address), balance.address_chain_name(address)
         all_udp = ServiceAddress(address, SAME_PORT, "udp")
         if route is None:
@@ -277,7 +280,7 @@ class Compiler:
             self._frontend_chains[name], self._chain_by_key[ALL_PORTS][address] = chain, name
 
     def _update_group_rule(self, group: PortGroup, *, has_chain: bool) -> None:
-        """Ports that other programs hold are left to them."""
+        """Update the rule that matches a port group, leaving out the ports that other programs hold."""
         taken = {port.host_port for port in self._taken if group.port(port.host_port) == port}
         if has_chain and (numbers := group.numbers - taken):
             self._group_rules[group] = balance.group_rule(group, numbers)
@@ -306,7 +309,7 @@ class Compiler:
         self._udp_backends.set(frontend, backends, is_local=route.exposure.is_local)
 
     def _update_hairpins(self, state: State, overlay: LocalOverlay, apps: Iterable[str]) -> None:
-        """Follows the addresses of this node's containers, for the given apps only."""
+        """Update the hairpin set from the addresses of this node's containers, for the given apps only."""
         has_changed = False
         for app in apps:
             local = {t.status.ip_address for t in state.list_app_tasks(app) if t.node_id == overlay.node_id}
@@ -343,7 +346,7 @@ class Compiler:
         self._network_rules = {network.family: self._members.rules(network) for network in checked}
 
     def _assemble(self) -> Ruleset:
-        """Unchanged sets and chains stay the same objects, which makes comparing two rulesets cheap."""
+        """Assemble the IPv4 ruleset. Unchanged sets and chains keep their identity, which makes comparisons cheap."""
         for name, type_ in _MAP_TYPES.items():
             existing = self._maps.get(name)
             if existing is None or existing.elements != self._chain_by_key[name]:

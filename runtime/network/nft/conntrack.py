@@ -1,11 +1,13 @@
-"""Reads the kernel's connection tracking entries, and deletes those whose backend is gone or is about to stop.
+"""Read the kernel's connection tracking (conntrack) entries, and delete those whose backend is gone or stopping.
 
-NAT rules are applied to the first packet of a connection only. A UDP client that keeps using one socket therefore keeps
-sending to the backend of its first datagram, even after that backend is gone. Without its entry, the client's next
-datagram gets a new backend. The entries also tell the proxy of a group of ports which port a datagram was sent to, and
-which TCP connections pass through this machine.
+NAT rules apply only to the first packet of a connection. A UDP client that keeps using one socket therefore keeps
+sending to the backend of its first datagram, even after that backend is gone. Once its entry is deleted, the client's
+next datagram gets a new backend.
 
-Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags net/netfilter/nf_internals.h.
+The entries are also read to find the original port of a datagram that was redirected to the userspace proxy, and to
+list the TCP connections that pass through this machine.
+
+Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags, net/netfilter/nf_internals.h.
 """
 
 from __future__ import annotations
@@ -50,22 +52,26 @@ _BY_SOURCE, _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 0, 1 << 1, 1 << 3, 
 _PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
 _SYN_SENT = 1
 _OPEN_STATES = range(_SYN_SENT, 6)
-"""From SYN_SENT to CLOSE_WAIT, in which one side has closed, and may wait for the other (nf_conntrack_tcp.h)."""
+"""The open TCP states, from SYN_SENT to CLOSE_WAIT, in which one side has closed and may wait for the other
+(nf_conntrack_tcp.h).
+"""
 _CLOSED_STATES = (7, 8)
 """TIME_WAIT and CLOSE, in which a new connection from the same port replaces the entry."""
 _READ_BYTES = 8192
 _UDP = attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
 _MAX_FILTERED_DUMPS = 16
-"""The kernel walks its whole table for each dump. For more ports, one dump of all UDP entries is faster."""
+"""The maximum number of filtered dumps. The kernel walks its whole table for each, so beyond this, one dump of all UDP
+entries is faster.
+"""
 
 
 def delete_stale(
     frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay, opened: Iterable[Frontend] = ()
 ) -> int:
-    """Deletes the entries of UDP frontends that lead to none of their current backends, and returns their number.
+    """Delete the entries of UDP frontends that point to none of their current backends, and return the count.
 
-    Also deletes those of clients that sent to the published ports `opened` before these had a rule. Such clients would
-    stay with the proxy, which hides their addresses.
+    This also deletes the entries of clients that sent to the published ports `opened` before those had a rule. Such
+    clients would otherwise stay with the userspace proxy, which hides their addresses.
 
     Blocks briefly: run it in a thread. Raises NftError.
     """
@@ -73,7 +79,7 @@ def delete_stale(
 
 
 def delete_stale6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
-    """The same for the IPv6 clients of ports with the mode `host`. `subnet` is that of this node's containers."""
+    """Like `delete_stale`, for IPv6 clients of `host`-mode ports. `subnet` is this node's container subnet."""
     return _delete_all(_FAMILY_HEADER6, _stale_entries6(frontends, ipaddress.IPv6Network(subnet)))
 
 
@@ -86,9 +92,10 @@ def _delete_all(header: bytes, tuples: Iterable[bytes], direction: int = _ORIGIN
 
 
 class TcpFlow(Struct, frozen=True):
-    """A connection from `client` to `server`, which this machine's rules have led to `backend`.
+    """A tracked TCP connection from `client` to `server`, which this machine's rules have forwarded to `backend`.
 
-    `client_at_backend` is the client as the backend sees it. `is_answered` is false while it is being opened.
+    `client_at_backend` is the client's address as the backend sees it. `is_answered` is false until the SYN has been
+    answered.
     """
 
     client: Endpoint
@@ -102,13 +109,13 @@ def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpF
     """Return the connections that are open or being opened. Blocks: run it in a thread. Raises OSError.
 
     Args:
-        mentioning: the first bytes of addresses. Entries without any of them are skipped, since decoding takes long.
+        mentioning: address prefixes, as bytes. Entries that contain none of them are skipped, because decoding is slow.
     """
     return _list_flows(_FAMILY_HEADER6 if is_ipv6 else _FAMILY_HEADER, b"", mentioning, _OPEN_STATES)
 
 
 def delete_closed(backend: str) -> int:
-    """Delete the entries of closed connections that rules led to the address `backend`, and return their number.
+    """Delete the entries of closed connections that were forwarded to the address `backend`, and return their number.
 
     When a container stops, Docker lists the entries with its address, and then deletes each by its client and server.
     A client that reuses its port in between has a new connection to another backend under that key, which then hangs.
@@ -145,9 +152,10 @@ def _list_flows(header: bytes, filter_: bytes, mentioning: Collection[bytes], st
 
 
 def delete_tcp_flows(flows: Collection[TcpFlow]) -> None:
-    """Delete the entries of `flows`, so that their next packets pass the rules anew. Blocks, and raises NftError.
+    """Delete the entries of `flows`, so that their next packets go through the NAT rules again.
 
-    Entries are found by their backends. A client that has got another backend meanwhile would hang without its entry.
+    Entries are looked up by their backend side, because a client that has since got another backend would hang if its
+    new entry were deleted. Blocks. Raises NftError.
     """
     for header, family in ((_FAMILY_HEADER, socket.AF_INET), (_FAMILY_HEADER6, socket.AF_INET6)):
         of_family = (flow for flow in flows if (":" in flow.client[0]) is (family == socket.AF_INET6))
@@ -169,9 +177,9 @@ def _encode_reply(flow: TcpFlow, family: int) -> bytes:
 
 
 def original_port(client: Endpoint, proxy: Endpoint) -> int:
-    """The port to which a UDP client sent, before the kernel redirected its datagrams to `proxy`. Raises OSError.
+    """Return the port that a UDP client sent to before the kernel redirected it to `proxy`. Raises OSError.
 
-    UDP sockets have no SO_ORIGINAL_DST. The kernel answers before `send` returns, so this does not block.
+    UDP sockets have no SO_ORIGINAL_DST. The kernel responds before `send` returns, so this does not block.
     """
     addresses = attribute(_SOURCE, socket.inet_aton(proxy[0])), attribute(_TARGET, socket.inet_aton(client[0]))
     ports = attribute(_SOURCE_PORT, proxy[1].to_bytes(2)), attribute(_TARGET_PORT, client[1].to_bytes(2))
@@ -186,7 +194,7 @@ def original_port(client: Endpoint, proxy: Endpoint) -> int:
 
 
 def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> Iterator[bytes]:
-    """The original addresses of each stale entry, in the encoding by which the kernel identifies it."""
+    """Yield the original-direction tuple of each stale entry, in the encoding by which the kernel identifies it."""
     frontends_at = _map_frontends(frontends)
     for entry in _list_entries(frontends_at):
         _, target = _source_and_target(entry[_ORIGINAL])
@@ -196,7 +204,7 @@ def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOv
             continue
         found = frontends_at.get(target, [])
         if not found and backend[1] == target[1]:
-            # With another port, the entry is that of a declared port, which may lead to the proxy.
+            # If the port differs, the entry belongs to a declared port, which may be forwarded to the proxy.
             found = frontends_at.get((target[0], SAME_PORT), [])
         # The same port may be published by other programs, such as Docker, or belong to a virtual address.
         at_any = frontends_at.get(("", target[1]))
@@ -207,7 +215,7 @@ def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOv
 
 
 def _untranslated_entries(frontends: Iterable[Frontend]) -> Iterator[bytes]:
-    """The original addresses of the entries for `frontends` on this machine that no rule has changed."""
+    """Yield the original-direction tuples of the entries for this machine's `frontends` that no NAT rule changed."""
     targets = _map_frontends(frontends)
     for entry in _list_entries(targets):
         client, target = _source_and_target(entry[_ORIGINAL])
@@ -217,7 +225,7 @@ def _untranslated_entries(frontends: Iterable[Frontend]) -> Iterator[bytes]:
 
 
 def _stale_entries6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: ipaddress.IPv6Network) -> Iterator[bytes]:
-    """The original addresses of the entries that lead to a former replica, or to the proxy although there is a rule."""
+    """Yield the tuples of IPv6 entries that point to a former replica, or to the proxy although a rule now exists."""
     frontends_at = _map_frontends(frontends)
     for entry in _udp_entries(None, _FAMILY_HEADER6):
         client, target = _source_and_target(entry[_ORIGINAL])
@@ -233,7 +241,7 @@ def _stale_entries6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: ipaddre
 
 
 def _is_own_address(address: str) -> bool:
-    """Whether this machine has `address`. It is false for link-local ones of IPv6, which no rule leads on."""
+    """Return whether this machine has `address`. False for link-local IPv6 addresses, which no rule forwards."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
@@ -246,7 +254,10 @@ def _is_own_address(address: str) -> bool:
 
 
 def _map_frontends(frontends: Iterable[Frontend]) -> dict[Endpoint, list[Frontend]]:
-    """By address ("" for any) and port. Several frontends have a port if it has moved from one to another."""
+    """Index frontends by address ("" for any) and port.
+
+    A port maps to several frontends if it has moved from one frontend to another.
+    """
     frontends_at: dict[Endpoint, list[Frontend]] = {}
     for frontend in frontends:
         first = first_port(frontend)
@@ -256,19 +267,24 @@ def _map_frontends(frontends: Iterable[Frontend]) -> dict[Endpoint, list[Fronten
 
 
 def _list_entries(targets: Collection[Endpoint]) -> Iterator[dict[int, bytes]]:
-    """The UDP entries for `targets`, and perhaps others."""
+    """Yield the UDP entries for `targets`, and possibly others."""
     filters: Iterable[Endpoint | None] = targets if len(targets) <= _MAX_FILTERED_DUMPS else (None,)
     return (entry for filter_ in filters for entry in _udp_entries(filter_))
 
 
 def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: Endpoint) -> bool:
-    """`backends` are those of the frontend's first port, and the proxy, which has one port for all."""
+    """Return whether `backend` is a current backend for `port` of the frontend.
+
+    `backends` holds the backends of the frontend's first port, plus the proxy, which uses one port for all.
+    """
     offset = port - port_number(first_port(frontend))
     return backend in backends or (backend[0], backend[1] - offset) in backends
 
 
 def _udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Iterator[dict[int, bytes]]:
-    """The attributes of each UDP entry for `target`, or of all UDP entries. The address "" and the port 0 match any.
+    """Yield the attributes of each UDP entry for `target`, or of all UDP entries if `target` is None.
+
+    In `target`, the address "" and the port 0 are wildcards.
 
     Kernels before 5.8 do not filter by the target.
     """
@@ -288,7 +304,7 @@ def _udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Ite
 
 
 def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
-    """Decodes one direction of an entry."""
+    """Decode one direction of an entry into its source and destination."""
     fields = _by_type(encoded)
     addresses, ports = _by_type(fields[_ADDRESSES]), _by_type(fields[_PROTOCOL])
     if _SOURCE in addresses:
@@ -299,7 +315,7 @@ def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
 
 
 def _delete(kernel: socket.socket, request: bytes) -> bool:
-    """Deletes an entry. Returns False if it has expired meanwhile."""
+    """Delete an entry. Returns False if it has already expired."""
     kernel.send(message(_DELETE, request, ACKNOWLEDGE))
     code = next((error_code(body) for kind, body in messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
     if code not in (0, errno.ENOENT):
@@ -308,5 +324,5 @@ def _delete(kernel: socket.socket, request: bytes) -> bool:
 
 
 def _by_type(data: bytes) -> dict[int, bytes]:
-    """Decodes attributes."""
+    """Decode netlink attributes into a dict by type."""
     return {kind & ~NESTED: value for kind, value in attributes(data)}

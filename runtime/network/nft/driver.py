@@ -1,8 +1,8 @@
-"""Keeps the kernel's tables up to date with this node's copy of the State.
+"""Keep the kernel's nftables tables in sync with this node's copy of the cluster state.
 
-Each change is one transaction that contains only the differences. Other programs may flush the tables. So the driver
-checks them regularly, and replaces them as a whole if chains, rules or elements are missing. Containers that
-depend on the rules start only while these are in the kernel and a probe has shown that they apply.
+Each change is one transaction that contains only the differences. Because other programs may flush the tables, the
+driver checks them regularly, and replaces them entirely if chains, rules or elements are missing. Containers that
+depend on the rules start only while the rules are loaded and a probe has shown that they take effect.
 """
 
 from __future__ import annotations
@@ -42,20 +42,21 @@ from runtime.node.conditions import NodeConditions
 log = structlog.get_logger()
 
 _MAX_INLINE_CHAINS = 500
-"""Larger rulesets are compared in a thread: a change of all their chains would hold the event loop."""
+"""Rulesets with more chains are compared in a thread, because a change to all chains would block the event loop."""
 _MAX_LOGGED_FRONTENDS = 20
 
 
 class PacketRulesConfig(Struct, frozen=True, kw_only=True):
-    """The timings of the packet rules.
+    """The intervals and timeouts of the nftables driver.
 
     Attributes:
-        table_check_s: interval of the checks whether the tables are complete.
-        host_check_s: interval of the checks of the bridge's settings and of the machine's own networks.
-        longest_adoption_s: how long rules of an earlier daemon stay without a leader. The node's containers may be
-            started again after this time.
-        longest_admission_s: how long a start waits for the rules before it is put off.
-        longest_drain_s: how long a replica that the cluster has given up keeps its rules while the proxy uses it.
+        table_check_s: the interval between checks that the tables are complete.
+        host_check_s: the interval between checks of the bridge's settings and of the machine's own networks.
+        longest_adoption_s: how long an earlier daemon's rules are kept while there is no leader. The node's containers
+            may be restarted after this time.
+        longest_admission_s: how long a container start waits for the rules before it is postponed.
+        longest_drain_s: how long a replica that the cluster has abandoned keeps its rules while the proxy still uses
+            it.
     """
 
     table_check_s: float = 2.0
@@ -68,19 +69,22 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
 
 
 class PacketRules:
-    """Keeps the kernel's packet rules in line with the replicated state.
+    """The controller that keeps the kernel's nftables rules in line with the replicated state.
 
     Args:
         bridge: the name of the containers' bridge.
         caught_up: returns when this node's replica of the state is up to date.
-        conditions: gets the condition `no_isolation` while there is a `problem`.
-        unreported: returns this node's reports that the cluster has not accepted yet, by task id; see `note_report`.
-        drained: returns when the proxy no longer uses a task of this node that the cluster has given up.
+        conditions: the node's conditions, in which `no_isolation` is set while there is a `problem`.
+        unreported: returns this node's task reports that the cluster has not committed yet, by task id; see
+            `note_report`.
+        drained: returns when the proxy no longer uses a task of this node that the cluster has abandoned.
 
     Attributes:
-        problem: why the kernel's rules are not up to date or not effective; None if they are.
-        enforced: the state that the kernel's rules follow; None without rules, or while they cannot be changed.
-        counts: new connections by (policy, verdict), as last read. They restart at 0 when the table is replaced.
+        problem: why the kernel's rules are out of date or ineffective; None if they are fine.
+        enforced: the cluster state that the kernel's rules were built from; None if there are no rules, or while they
+            cannot be updated.
+        counts: the number of new connections by (policy, verdict), as last read. They restart at 0 when the table is
+            replaced.
     """
 
     def __init__(
@@ -124,17 +128,21 @@ class PacketRules:
         self._scope = trio.CancelScope()
         self._is_removed = False
         self._deleting = trio.CapacityLimiter(1)
-        """Each deletion reads the kernel's whole table, and a drained node stops all its replicas at once."""
+        """Serializes conntrack deletions: each reads the kernel's whole table, and a drained node stops all its
+        replicas at once.
+        """
         self.problem: str | None = None
         self.enforced: State | None = None
         self._enforced_changed = trio.Event()
         self.counts: dict[tuple[str, str], int] = {}
 
     async def admit(self, task_id: str) -> None:
-        """Returns when the task's containers may start: at once if nothing restricts them, else after a check.
+        """Wait until the packet rules are ready for the task's containers to start.
+
+        Returns at once if the task needs no isolation, and otherwise after the rules have been verified.
 
         Raises:
-            NetworkNotReady: the node cannot isolate them now.
+            NetworkNotReady: the node cannot isolate the containers now.
         """
         state = self._fsm.state
         task = state.tasks.get(task_id)
@@ -152,7 +160,10 @@ class PacketRules:
         raise NetworkNotReady(f"not started, because node {self._node_id} cannot isolate it: {reason}")
 
     async def delete_closed_connections(self, task_id: str) -> None:
-        """Must follow a replica's drain and precede its stop; `conntrack.delete_closed` says why."""
+        """Delete the conntrack entries of a replica's closed connections.
+
+        Call this after draining the replica and before stopping it; `conntrack.delete_closed` explains why.
+        """
         task = self._fsm.state.tasks.get(task_id)
         if task is None or self._in_kernel is None:
             return
@@ -163,12 +174,12 @@ class PacketRules:
             log.warning("closed_connections_not_deleted", task=task_id, reason=str(error))
 
     def note_report(self) -> None:
-        """Notes that `unreported` has a new report, which may have the address of a container that has just started."""
+        """Signal that `unreported` has a new report, which may contain the address of a newly started container."""
         if self._compiler.restricts:
             self._changed.set()
 
     async def enforced_changed(self) -> None:
-        """Waits until `enforced` changes."""
+        """Wait until `enforced` changes."""
         await self._enforced_changed.wait()
 
     def _set_enforced(self, state: State | None) -> None:
@@ -177,7 +188,7 @@ class PacketRules:
         self._enforced_changed = trio.Event()
 
     async def run(self) -> None:
-        """Runs until cancelled. Leaves the tables in place, so that connections continue."""
+        """Maintain the rules until cancelled. The tables are left in place, so that connections continue."""
         if self._is_removed:
             return
         # An error may have left the compiler half updated, so each run compiles and writes all rules.
@@ -200,7 +211,10 @@ class PacketRules:
             self._fsm.off_touch(self._touch)
 
     async def _adopt(self) -> None:
-        """Keeps the rules of an earlier daemon for now. A replica that is still behind would close published ports."""
+        """If an earlier daemon left rules, keep them until the local Raft replica has caught up, or until a timeout.
+
+        Rules built from an outdated state would close published ports.
+        """
         try:
             has_rules = bool(await self._nft.chains())
         except NftError as error:
@@ -241,8 +255,11 @@ class PacketRules:
                 self._next_table_check_s = trio.current_time() + self._config.table_check_s
 
     async def _read_own_networks(self) -> None:
-        """Must precede the first rules: they reject unused addresses of the overlay's ranges, and would cut the machine
-        off from its own networks there."""
+        """Read the machine's own networks, if a check is due.
+
+        This must happen before the first rules are written. They reject unused addresses in the overlay's ranges, and
+        so would cut the machine off from its own networks within those ranges.
+        """
         if trio.current_time() < self._next_network_check_s:
             return
         try:
@@ -252,7 +269,10 @@ class PacketRules:
         self._next_network_check_s = trio.current_time() + self._config.host_check_s
 
     async def _reassign_udp_clients(self) -> None:
-        """Must follow the change of the rules, which choose the clients' new backends."""
+        """Delete stale conntrack entries so that UDP clients move to current backends.
+
+        This must follow the rule update, because the new rules choose the clients' new backends.
+        """
         overlay, frontends = self._compiler.take_changed_udp()
         opened, of_ipv6 = self._compiler.take_opened_udp(), self._compiler.take_changed_udp6()
         if overlay is None or not (frontends or opened or of_ipv6):
@@ -277,7 +297,7 @@ class PacketRules:
             is_probed = problem is None and self._in_kernel is not None
             if is_probed:
                 problem = await self._proof.check(has_ipv6=local_subnet6(self._fsm.state, self._node_id) is not None)
-            # The engine replaces the bridge for a new cluster or subnet. What the old one showed does not count.
+            # The engine replaces the bridge for a new cluster or subnet. A probe of the old bridge does not count.
             if not self._bridge.refresh():
                 break
         if is_probed and self._compiler.is_bridge_filtered is not (problem is None):
@@ -286,7 +306,7 @@ class PacketRules:
         return problem
 
     async def remove(self) -> None:
-        """Stops `run` and removes the tables. Raises NftError."""
+        """Stop `run` and remove the tables. Raises NftError."""
         self._is_removed = True
         self._scope.cancel()
         await self._nft.apply([*remove_table(), *(() if self._in_kernel6 is None else remove_table(IPV6))])
@@ -306,7 +326,7 @@ class PacketRules:
             self._changed.set()
 
     async def _check_tables(self) -> None:
-        """Reads the counters, and marks the tables for replacement if chains or sets are not as expected."""
+        """Read the counters, and mark the tables for replacement if their chains or sets are not as expected."""
         if self._in_kernel is None:
             return
         try:
@@ -397,7 +417,7 @@ class PacketRules:
         self._set_enforced(state)
 
     async def _drain(self, task: Task) -> None:
-        """Keeps a forgotten replica in the rules until the proxy has left it."""
+        """Keep an abandoned replica in the rules until the proxy has stopped using it."""
         try:
             with trio.move_on_after(self._config.longest_drain_s):
                 if self._drained is not None:

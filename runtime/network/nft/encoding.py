@@ -1,8 +1,10 @@
-"""Encodes small changes as netlink messages (linux/netfilter/nf_tables.h, nfnetlink.h). Pure.
+"""Encode small nftables changes directly as netlink messages, bypassing the nft command. Does no I/O.
 
-The nft command first reads all chains and sets from the kernel; with thousands of services that takes longer than the
-change itself. This module supports the few kinds of commands that result from an added or removed backend. All others
-are left to nft.
+The nft command first reads all chains and sets from the kernel, which with thousands of services takes longer than the
+change itself. This module supports only the few kinds of commands that result from adding or removing a backend. All
+others are left to nft.
+
+Source: linux/netfilter/nf_tables.h and nfnetlink.h.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from runtime.network.nft.ruleset import Command, Expression
 
 _SUBSYSTEM = 10
 _MAX_BYTES = 64 * 1024
-"""The largest transaction. Larger ones are rare, and left to nft."""
+"""The maximum size of a transaction. Larger transactions are rare, and left to nft."""
 
 FAMILIES = {"ip": 2, "ip6": 10}
 """AF_INET and AF_INET6."""
@@ -49,9 +51,9 @@ class _Unsupported(Exception):
 
 
 def transaction(commands: Sequence[Command]) -> bytes | None:
-    """Encodes all commands as one batch, in which the kernel acknowledges the last change.
+    """Encode all commands as one netlink batch, in which the kernel acknowledges the last change.
 
-    None if there are no commands, the batch is too large, or a command is not supported.
+    Returns None if there are no commands, the batch is too large, or a command is not supported.
     """
     map_ids = count(1)
     changes: list[Change] = []
@@ -76,7 +78,7 @@ Change = tuple[int, int, bytes]
 
 
 def encode_batch(changes: Sequence[Change]) -> bytes:
-    """Encodes at least one change as a transaction, in which the kernel acknowledges the last one."""
+    """Encode one or more changes as a transaction, in which the kernel acknowledges the last change."""
     *first, (last_kind, last_flags, last_body) = changes
     last = last_kind, last_flags | ACKNOWLEDGE, last_body
     framed = [(_BATCH_BEGIN, 0, _batch_head()), *first, last, (_BATCH_END, 0, _batch_head())]
@@ -84,7 +86,7 @@ def encode_batch(changes: Sequence[Change]) -> bytes:
 
 
 def request(kind: int, family: int = _ANY_FAMILY, *attributes: bytes) -> tuple[int, bytes]:
-    """The type and body of a message to nftables."""
+    """Return the type and body of a netlink message to nftables."""
     return _SUBSYSTEM << 8 | kind, _FAMILY_HEADER.pack(family, 0, 0) + b"".join(attributes)
 
 
@@ -127,7 +129,7 @@ def encode_change(kind: int, flags: int, family: int, *attributes: bytes) -> Cha
 
 
 def _list(kind: int, items: Iterable[bytes]) -> bytes:
-    """Nests `items`, and gives up as soon as they exceed a transaction."""
+    """Wrap `items` in a nested attribute. Raises `_Unsupported` as soon as they exceed the transaction size limit."""
     joined = bytearray()
     for item in items:
         joined += item
@@ -137,7 +139,7 @@ def _list(kind: int, items: Iterable[bytes]) -> bytes:
 
 
 def _element(element: Any) -> bytes:
-    """Encodes a key of a set, or a key and its chain of a verdict map."""
+    """Encode a set element (a key), or a verdict map element (a key and its target chain)."""
     if isinstance(element, list):
         key, verdict = element
         code = number(1, _GOTO), text(2, verdict["goto"]["target"])
@@ -152,7 +154,7 @@ def _key(key: Any) -> bytes:
 
 
 def _value(part: str | int) -> bytes:
-    """Encodes an address, the name of a protocol, or a port."""
+    """Encode an address, the name of a protocol, or a port."""
     if isinstance(part, int):
         return struct.pack("!H", part)
     return bytes([_PROTOCOLS[part]]) if part in _PROTOCOLS else ipaddress.ip_address(part).packed
@@ -168,7 +170,7 @@ def _padded(value: bytes) -> bytes:
 def _rule(
     family: int, table: bytes, chain: str, expressions: Sequence[Expression], map_ids: Iterator[int]
 ) -> Iterator[Change]:
-    """Encodes the rule of a frontend's chain, which matches the protocol and replaces the destination.
+    """Encode the rule of a frontend's chain, which matches the protocol and replaces the destination.
 
     If the rule chooses between backends, a change that creates its map of backends comes first.
     """
@@ -213,7 +215,7 @@ def _immediate(register: int, value: bytes) -> bytes:
 
 
 def _nat(port_register: int | None, *flags: bytes) -> bytes:
-    """Replaces the destination by the address in the first register, and by the port in `port_register` if given."""
+    """Encode a DNAT to the address in the first register, and to the port in `port_register` if given."""
     port = () if port_register is None else (number(5, port_register),)
     return encode_expression("nat", number(1, _TARGET), number(2, FAMILIES["ip"]), number(3, _FIRST), *port, *flags)
 
@@ -250,13 +252,13 @@ def _target(turn: int, target: Any) -> bytes:
 
 
 def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
-    """Replaces the destination by the one that the map has for this connection's turn."""
+    """Encode a DNAT to the backend that the map holds at this connection's balancing index."""
     lookup = text(1, _MAP), number(4, map_id), number(2, _FIRST), number(3, _FIRST)
     return [*_turn(key), encode_expression("lookup", *lookup), _nat(_SECOND_WORD if has_ports else None)]
 
 
 def _turn(key: Expression) -> list[bytes]:
-    """Puts the number of this connection's turn into the first register."""
+    """Encode the expressions that put this connection's balancing index into the first register."""
     ((name, fields),) = key.items()
     if name == "numgen" and fields["offset"] == 0:
         kind = {"inc": 0, "random": 1}[fields["mode"]]

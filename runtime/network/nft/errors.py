@@ -1,4 +1,4 @@
-"""The error of this package."""
+"""The exception raised when an nftables operation fails."""
 
 
 class NftError(Exception):

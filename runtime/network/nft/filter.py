@@ -1,4 +1,4 @@
-"""Translates network policies into chains and sets. Pure.
+"""Compile network policies into nftables chains and sets. Does no I/O.
 
 The first node that forwards a connection checks it, because later nodes may see a masqueraded client address. Therefore
 every node has all policies and the addresses of all containers, and accepts connections from the overlay addresses of
@@ -23,15 +23,15 @@ LOG_GROUP = 4483
 VERDICTS = ("allow", "drop")
 _BEFORE_DOCKER = -5
 _LOGGED_PER_S = 20
-"""The most new connections per rule that are logged. All are counted."""
+"""The maximum number of new connections logged per rule per second. All connections are counted."""
 _NODES, _CONTAINERS = "nodes", "containers"
 
 
 class ContainerAddresses:
-    """The addresses of all containers in one family, and which of them selectors are about.
+    """An index of all containers' addresses in one IP family, which can be queried by policy selector.
 
     Args:
-        observed: by id, the tasks that this node knows better than `state` does.
+        observed: tasks by id for which this node has newer information than `state`.
     """
 
     def __init__(self, state: State, family: Family = IPV4, observed: Mapping[str, Task] | None = None) -> None:
@@ -52,7 +52,7 @@ class ContainerAddresses:
             self._addresses.setdefault(spec, []).extend(() if address is None else (address,))
 
     def has_any(self, selector: Selector) -> bool:
-        """Whether the selector is about a container that runs or is about to start."""
+        """Return whether the selector matches any container that is running or about to start."""
         return any(self._state.selects(selector, task) for task in self._tasks.values())
 
     def selected_by(self, selector: Selector) -> list[str]:
@@ -60,7 +60,7 @@ class ContainerAddresses:
         return sorted({address for spec in selected for address in self._addresses[spec]})
 
     def by_spec(self) -> Iterator[tuple[Task, list[str]]]:
-        """A container of each app and revision, and the addresses of all of them."""
+        """Yield, for each app revision, one representative task and the addresses of all its containers."""
         return ((task, self._addresses[spec]) for spec, task in self._tasks.items())
 
     @property
@@ -69,7 +69,7 @@ class ContainerAddresses:
 
 
 class PolicyId(Struct, frozen=True):
-    """The names of a policy's objects in the kernel, which allows neither dots nor long names."""
+    """Derives kernel-safe names for a policy's nftables objects, which allow neither dots nor long names."""
 
     policy: str
 
@@ -85,7 +85,7 @@ class PolicyId(Struct, frozen=True):
 
 
 class LocalSubnet(Struct, frozen=True):
-    """The subnet of this node's containers in one family, and the overlay addresses of all nodes themselves."""
+    """This node's container subnet in one IP family, and the overlay addresses of all the nodes themselves."""
 
     family: Family
     subnet: str
@@ -93,10 +93,10 @@ class LocalSubnet(Struct, frozen=True):
 
 
 def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresses, local: LocalSubnet) -> Ruleset:
-    """The chains, sets and counters for all `policies`; empty without policies.
+    """Return the chains, sets and counters that enforce `policies`; empty if there are no policies.
 
-    A policy closes the selected containers for a direction, except for what the rules of any policy allow. So the chain
-    of a direction first has the rules of all policies, then counts and drops what none of them allowed.
+    A policy denies the selected containers' traffic in a direction, except for what any policy's rules allow. So each
+    direction's chain first has the allow rules of all policies, and then counts and drops the rest.
 
     A peer or port that nftables cannot express allows nothing, and is reported as an error of its policy.
     """
@@ -142,9 +142,9 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
 
 
 def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
-    """Sends new connections of closed containers through the chains of their directions.
+    """Return the forward chain, which sends restricted containers' new connections to the ingress or egress chain.
 
-    `limited`: the directions in which a policy closes some container.
+    `limited` holds the directions in which some policy restricts some container.
     """
     source, target = match.source(local.family), match.target(local.family)
     rules: list[tuple[Expression, ...]] = [
@@ -167,7 +167,7 @@ def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
 def _verdict(
     policy: NetworkPolicy, verdict: str, conditions: Sequence[Expression], *statements: Expression
 ) -> list[tuple[Expression, ...]]:
-    """Rules that log (if the policy says so) and count connections that match `conditions`, then run `statements`."""
+    """Return rules that log (if the policy asks) and count connections matching `conditions`, then run `statements`."""
     policy_id = PolicyId(policy.name)
     rules: list[tuple[Expression, ...]] = []
     if policy.traffic_logging:
@@ -182,7 +182,7 @@ def _counters(policies: Iterable[NetworkPolicy]) -> Iterable[str]:
 
 
 def _port_conditions(policy: NetworkPolicy, rule: Rule, family: Family) -> list[list[Expression]]:
-    """The conditions for each port range of a rule. A rule without ports has one list without conditions."""
+    """Return a list of match conditions for each port range of a rule, or one empty list if it has no ports."""
     conditions: list[list[Expression]] = [] if rule.ports else [[]]
     for port in rule.ports:
         with contained(f"network policy {policy.name}"):
@@ -199,7 +199,7 @@ def _port_condition(port: PortRange, family: Family) -> list[Expression]:
 
 
 def _ranges(policy: NetworkPolicy, peers: Iterable[Peer], addresses: ContainerAddresses, family: Family) -> list[str]:
-    """The address ranges of `peers` in one family, merged: an interval set cannot have overlapping ranges."""
+    """Return the address ranges of `peers` in one IP family, merged because interval sets cannot overlap."""
     version = 4 if family is IPV4 else 6
     found: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
     for peer in peers:

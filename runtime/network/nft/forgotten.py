@@ -1,7 +1,7 @@
-"""This node's replicas that the cluster has given up while they were running, because the daemon hung or was down.
+"""Keep packet rules for running replicas that the cluster abandoned while this node's daemon hung or was down.
 
-The proxy learns of that no sooner than the packet rules. Without its rules, such a replica would lose its networks, and
-thus its database, while it still gets requests.
+The proxy learns that such a replica was abandoned no sooner than the packet rules do. If its rules were removed at
+once, the replica would lose its networks, and thus its database, while it still gets requests.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from consensus.store.state import State
 
 
 class ForgottenReplicas:
-    """Follows the state from its creation, so that it also sees what a starting daemon catches up on."""
+    """Tracks this node's running replicas that have vanished from the cluster state.
+
+    It subscribes to the state when constructed, so it also sees the changes that a starting daemon catches up on.
+    """
 
     def __init__(self, fsm: StateMachine, node_id: str) -> None:
         self._fsm = fsm
@@ -36,7 +39,7 @@ class ForgottenReplicas:
         return {task.app for task, _ in self._kept.values()}
 
     def take_new(self) -> list[Task]:
-        """Return the replicas that were forgotten since the last call. The caller must `release` each."""
+        """Return the replicas that were abandoned since the last call. The caller must `release` each."""
         new, self._new = self._new, []
         return new
 

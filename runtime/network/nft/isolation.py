@@ -1,12 +1,16 @@
-"""Rules that keep containers in their networks (`consensus/model/isolation`). Pure.
+"""Build the nftables rules that confine containers to their networks (`consensus/model/isolation`).
 
-The node of the client checks each connection when its backend is known. The chain is of type nat, which only the first
-packet of a connection passes. Each group has a set with the addresses of its members, and each combination of groups
-that containers admit has a chain. So the rules grow with the networks, and a container is one element of a few sets.
+The client's node checks each connection once its backend is known. The chain is of type nat, which only the first
+packet of a connection traverses. Each isolation group (such as a network) has a set of its members' addresses, and each
+combination of groups that some container accepts connections from has a chain. So the rules grow with the number of
+networks, and a container is just one element in a few sets.
 
-The engine chooses a container's address when it starts the container. So while a restricted task has no address, all
-nodes treat the unknown addresses of its node's subnet as restricted. The node of the server checks a connection, too,
-if the client's node cannot: that node has no working rules, or the cluster does not know the server's address yet.
+The engine chooses a container's address only when it starts the container. So while a restricted task has no address,
+all nodes treat the unknown addresses in its node's subnet as restricted. The server's node also checks a connection if
+the client's node cannot, either because that node has no working rules or because the cluster does not know the
+server's address yet.
+
+This module does no I/O.
 """
 
 from __future__ import annotations
@@ -31,23 +35,25 @@ _NODES = "node_addresses"
 _KNOWN, _UNREPORTED = "known_addresses", "unreported"
 _STARTS_PROTECTED, _STARTS_INTERNAL, _STARTS_CONFINED = "starts_protected", "starts_internal", "starts_confined"
 _STARTS_SEALED, _UNFILTERED = "starts_sealed", "unfiltered"
-"""These five sets have subnets of nodes, each as its first address: changes of ranges would need the nft command."""
+"""These five sets hold node subnets, each stored as its first address, because changing ranges would need the nft
+command.
+"""
 _CACHED = 16384
-"""Names and chains that are kept, because all rules are made again when a container starts."""
+"""The cache size for names and chains, which are cached because all rules are rebuilt whenever a container starts."""
 _BEFORE_MASQUERADE = 80
-"""The first chain after the decision to which container a packet goes."""
+"""The hook priority of the first chain that runs after a packet's destination container has been decided."""
 _FROM_A_BRIDGE = match.equal({"meta": {"key": "iifkind"}}, "bridge")
 
 
 class Network(Struct, frozen=True):
-    """One family of the overlay, as this node sees it.
+    """The overlay network in one IP family, as this node sees it.
 
     Attributes:
         subnet: the addresses of this node's containers.
-        node_addresses: the addresses of the nodes themselves. A node's packets have that of its bridge or that of its
-            tunnel, depending on their route.
+        node_addresses: the addresses of the nodes themselves. A node's packets come from its bridge's or its tunnel's
+            address, depending on their route.
         ranges: the addresses of all containers.
-        service_range: that of virtual addresses; empty for a family without them.
+        service_range: the range of virtual addresses; empty for a family without them.
     """
 
     family: Family
@@ -58,11 +64,11 @@ class Network(Struct, frozen=True):
 
 
 class _Member(Struct, frozen=True):
-    """A container: its addresses by family, as far as it has any yet.
+    """A container that the isolation rules cover, with its addresses by IP family, if it has any yet.
 
     Attributes:
-        starts_on: the node on which it may get an address at any moment; None if it has one, or will not run.
-        is_unreported: whether only this node knows the addresses.
+        starts_on: the node on which it may get an address at any moment; None if it has an address, or will not run.
+        is_unreported: whether only this node knows the addresses so far.
     """
 
     addresses: Mapping[Family, str]
@@ -72,7 +78,7 @@ class _Member(Struct, frozen=True):
 
 
 class _Surroundings(Struct, frozen=True):
-    """What the rules need to know besides the members.
+    """The information about nodes that the isolation rules need, in addition to the member containers.
 
     Attributes:
         subnets: by node id, the IPv4 and IPv6 subnet of the nodes that start restricted containers or cannot isolate.
@@ -86,7 +92,7 @@ class _Surroundings(Struct, frozen=True):
 
 
 _CLOSED = Isolation(frozenset(), admits=frozenset(), internal=True, confined=True)
-"""For containers whose networks are unknown after an error: they must not be more open than they should be."""
+"""The fail-closed isolation for containers whose networks are unknown because of an error."""
 
 
 def _restricts(state: State, app: App) -> bool:
@@ -95,24 +101,24 @@ def _restricts(state: State, app: App) -> bool:
 
 
 class Members:
-    """The containers that are in networks, and those that may reach them."""
+    """Tracks the containers that are in isolated networks or may reach them, and builds their rules."""
 
     def __init__(self) -> None:
         self._by_app: dict[str, list[_Member]] = {}
         self._apps = Units("app")
         self._admitted: set[str] = set()
-        """All groups that containers have ever admitted."""
+        """All isolation groups from which any container has ever accepted connections."""
         self._observed: Mapping[str, Task] = {}
         self._starting: set[str] = set()
         """The nodes on which restricted containers may get an address at any moment."""
         self._surroundings = _Surroundings()
 
     def update(self, state: State, touched_apps: Collection[str], observed: Mapping[str, Task]) -> bool:
-        """Brings the members up to date, and returns whether their rules may differ.
+        """Bring the member containers up to date, and return whether the rules may have changed.
 
         Args:
             touched_apps: see `Compiler.update`.
-            observed: by id, the tasks that this node knows better than `state` does.
+            observed: tasks by id for which this node has newer information than `state`.
         """
         observed_apps = {task.app for task in (*self._observed.values(), *observed.values())}
         self._observed = observed
@@ -172,7 +178,7 @@ class Members:
         return has_changed
 
     def _may_matter(self, state: State, name: str) -> bool:
-        """Whether the app's containers can be members. To look at the containers themselves takes longer."""
+        """Return whether the app's containers can be members. This is cheaper than examining each container."""
         app = state.apps.get(name)
         return (
             bool(self._admitted)
@@ -198,7 +204,7 @@ class Members:
             yield from members
 
     def rules(self, network: Network) -> Ruleset:
-        """The sets and chains for `network`; empty without members."""
+        """Return the isolation sets and chains for `network`; empty if no member is restricted."""
         family, members = network.family, list(self._all())
         combinations = {each.isolation.admits for each in members if each.isolation.admits is not None}
         if not any(member.isolation.restricts for member in members):
@@ -237,7 +243,7 @@ class Members:
         )
 
     def _list_exceptions(self, network: Network, members: Collection[_Member]) -> dict[str, NamedSet]:
-        """The sets about containers that are starting, and about nodes that cannot isolate."""
+        """Return the sets that describe starting containers and nodes that cannot isolate."""
         family, around, index = network.family, self._surroundings, int(network.family is not IPV4)
 
         def list_subnets(node_ids: Iterable[str]) -> NamedSet:
@@ -259,7 +265,7 @@ class Members:
 
 
 def _is_unknown(network: Network, address: Expression, starts: str) -> tuple[Expression, ...]:
-    """Matches an address that may be that of a container which starts on a node in the set `starts`."""
+    """Return conditions that match an unknown address on a node in the set `starts`: possibly a starting container."""
     return match.equal(match.subnet_of(address, network.subnet), f"@{starts}"), match.unequal(address, f"@{_KNOWN}")
 
 
@@ -269,7 +275,10 @@ def _from_sealed(network: Network) -> list[tuple[Expression, ...]]:
 
 
 def _node_checks(network: Network) -> Chain:
-    """Keeps sealed containers from this node's own ports, where HAProxy serves the domains of production."""
+    """Return the chain that blocks sealed containers from this node's own ports.
+
+    HAProxy serves the production domains on those ports.
+    """
     rules = match.accept_name_queries(network.family, _NODES)
     if network.service_range:
         # The proxy of virtual addresses checks its clients itself.
@@ -279,7 +288,7 @@ def _node_checks(network: Network) -> Chain:
 
 
 def _checks(network: Network) -> Chain:
-    """Checks connections of this node's containers, and those that other nodes could not check."""
+    """Return the chain that checks connections of this node's containers, and those that other nodes could not."""
     source, target = match.source(network.family), match.target(network.family)
     outside = [match.unequal(target, match.network(range_)) for range_ in network.ranges]
     published: list[tuple[Expression, ...]] = []
@@ -317,7 +326,7 @@ def _checks(network: Network) -> Chain:
 
 @lru_cache(_CACHED)
 def _admitting(groups: frozenset[str], family: Family) -> Chain:
-    """Drops connections of containers that are in none of `groups`."""
+    """Return the chain that drops connections from containers that are in none of `groups`."""
     source = match.source(family)
     allowed = ((match.equal(source, f"@{_name('in', frozenset((group,)))}"), match.ACCEPT) for group in sorted(groups))
     return Chain((*allowed, (match.DROP,)))
@@ -325,5 +334,5 @@ def _admitting(groups: frozenset[str], family: Family) -> Chain:
 
 @lru_cache(_CACHED)
 def _name(prefix: str, groups: frozenset[str]) -> str:
-    """The kernel's name for a set or chain: names of networks can be too long."""
+    """Return the kernel name for a set or chain. It is a hash, because network names can be too long."""
     return literals.encode_name(prefix, " ".join(sorted(groups)))

@@ -1,4 +1,4 @@
-"""The expressions of libnftables-json(5) of which the rules consist. Pure."""
+"""Builders and constants for the libnftables-json(5) expressions that nftables rules are made of."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def network(text: str) -> Expression:
 
 
 def subnet_of(address: Expression, subnet: str) -> Expression:
-    """The first address of the subnet that has `address`, among subnets of the size of `subnet`."""
+    """Return an expression that masks `address` to its subnet's first address, using the netmask of `subnet`."""
     return {"&": [address, str(ipaddress.ip_network(subnet).netmask)]}
 
 
@@ -68,14 +68,15 @@ def concatenation(*parts: Expression) -> Expression:
 
 
 def goto_by(key: Expression, name: str) -> Expression:
-    """Continues in the chain that the verdict map `name` has for `key`, or with the next rule if it has none."""
+    """Return a statement that goes to the chain for `key` in the verdict map `name`, or else to the next rule."""
     return {"vmap": {"key": key, "data": f"@{name}"}}
 
 
 def accept_name_queries(family: Family, nodes: str) -> list[tuple[Expression, ...]]:
-    """Rules that let DNS queries pass to the addresses in the set `nodes`.
+    """Return rules that allow DNS queries to the addresses in the set `nodes`.
 
-    A container's second resolver is on another node, and answers it as the first one does. Resolvers have only IPv4.
+    A container's second resolver is on another node, and must answer it just as the first does. Resolvers have only
+    IPv4.
     """
     protocols = ("udp", "tcp") if family is IPV4 else ()
     to_a_node = equal(target(family), f"@{nodes}")
@@ -83,7 +84,7 @@ def accept_name_queries(family: Family, nodes: str) -> list[tuple[Expression, ..
 
 
 def drop_link_local(family: Family) -> list[tuple[Expression, ...]]:
-    """Rules that stop connections between the link-local IPv6 addresses of containers, which are in no set."""
+    """Return rules that drop connections between containers' link-local IPv6 addresses, which are in no set."""
     to_containers = equal({"meta": {"key": "oifname"}}, BRIDGE)
     addresses = () if family is IPV4 else (source(family), target(family))
     return [(equal(address, network("fe80::/10")), to_containers, DROP) for address in addresses]

@@ -1,4 +1,4 @@
-"""Requests to the kernel's nftables, without the nft command.
+"""Send requests to the kernel's nftables over netlink, without the nft command.
 
 All functions block briefly, so run them in a thread. All raise NftError.
 """
@@ -28,20 +28,20 @@ _FAMILY_NAMES = {int(family): name for name, family in FAMILIES.items()}
 
 
 def change(transaction: bytes) -> None:
-    """Applies an encoded transaction as a whole, or not at all."""
+    """Apply an encoded transaction atomically."""
     with _kernel() as kernel:
         send_change(kernel, transaction)
 
 
 def open_socket() -> socket.socket:
-    """Opens a socket to the nftables of the calling thread's network namespace. Raises OSError."""
+    """Open a socket to the nftables of the calling thread's network namespace. Raises OSError."""
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
 
 
 def send_change(kernel: socket.socket, transaction: bytes) -> None:
-    """Does `change` through a socket of `open_socket`. Raises OSError, too."""
+    """Like `change`, but over a socket from `open_socket`. Also raises OSError."""
     kernel.send(transaction)
-    # The kernel processes the transaction and queues its answers before `send` returns.
+    # The kernel processes the transaction and queues its responses before `send` returns.
     kernel.setblocking(False)
     codes = [error_code(body) for data in _queued(kernel) for kind, body in messages(data) if kind == ERROR]
     if not codes or any(codes):
@@ -50,7 +50,7 @@ def send_change(kernel: socket.socket, transaction: bytes) -> None:
 
 
 def generation() -> int:
-    """A number that changes with every change of the kernel's rules, including those of other programs."""
+    """Return the ruleset generation, which changes whenever any program changes the kernel's rules."""
     with _kernel() as kernel:
         kernel.send(message(*request(_GET_GENERATION)))
         for _, body in messages(kernel.recv(_READ_BYTES)):
@@ -61,7 +61,7 @@ def generation() -> int:
 
 
 def chains(table: str) -> frozenset[tuple[str, str]]:
-    """The family and name of each chain in the tables called `table`."""
+    """Return the family and name of each chain in the tables called `table`."""
     names = set()
     for body in _dump(*request(_GET_CHAIN)):
         chain = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
@@ -71,7 +71,7 @@ def chains(table: str) -> frozenset[tuple[str, str]]:
 
 
 def count_rules(table: str) -> Counter[tuple[str, str]]:
-    """The number of rules in the tables called `table`, by family and chain."""
+    """Count the rules in the tables called `table`, by family and chain."""
     counts = Counter[tuple[str, str]]()
     for name, family in FAMILIES.items():
         for body in _dump(*request(_GET_RULE, family, text(_TABLE, table))):
@@ -81,7 +81,7 @@ def count_rules(table: str) -> Counter[tuple[str, str]]:
 
 
 def count_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]:
-    """The number of elements by the name of their set or map."""
+    """Count the elements of each named set or map."""
     counts = Counter[str]()
     for name in sets:
         for body in _dump(*request(_GET_ELEMENTS, FAMILIES[family], text(_TABLE, table), text(_SET_NAME, name))):
@@ -91,7 +91,7 @@ def count_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]
 
 
 def counters(family: str, table: str) -> dict[str, int]:
-    """The number of packets by counter name."""
+    """Return the packet count of each named counter."""
     packets = {}
     for body in _dump(*request(_GET_OBJECT, FAMILIES[family], text(_TABLE, table), number(_KIND, _COUNTER))):
         counter = {kind & ~NESTED: value for kind, value in attributes(body[_FAMILY_HEADER_BYTES:])}

@@ -1,4 +1,4 @@
-"""Access to the kernel's nftables: through netlink, or the nft command for what `encoding` does not support."""
+"""Read and change the kernel's nftables: over netlink where `encoding` supports it, otherwise with `nft`."""
 
 from __future__ import annotations
 
@@ -14,46 +14,49 @@ from runtime.network.nft.ruleset import TABLE, Command, Family
 
 
 def change_or_write_script(commands: Sequence[Command]) -> str | None:
-    """Applies `commands` through netlink, or returns them as input for nft. Blocks. Raises NftError."""
+    """Apply `commands` over netlink and return None, or return them as input for nft if they cannot be encoded.
+
+    Blocks. Raises NftError.
+    """
     transaction = encoding.transaction(commands)
     if transaction is not None:
         netlink.change(transaction)
         return None
-    # One call for all commands would hold the interpreter's lock, and so the event loop, until it ends.
+    # A single `json.dumps` of all commands would hold the GIL, and so block the event loop, until it finishes.
     return '{"nftables": [' + ", ".join(json.dumps(command) for command in commands) + "]}"
 
 
 class Nft:
-    """All methods raise NftError."""
+    """An async interface to Hivemind's nftables tables. All methods raise NftError."""
 
     async def apply(self, commands: Sequence[Command]) -> None:
-        """Applies all commands in one transaction, or none of them."""
+        """Apply all commands atomically, in one transaction."""
         script = await trio.to_thread.run_sync(change_or_write_script, commands)
         if script is not None:
             await self._run(["nft", "-j", "-f", "-"], script)
 
     async def run_script(self, script: str) -> None:
-        """Applies commands in the syntax of nft(8), in one transaction."""
+        """Apply a script in the syntax of nft(8), in one transaction."""
         await self._run(["nft", "-f", "-"], script)
 
     async def generation(self) -> int:
-        """A number that changes with every change of the kernel's rules, including those of other programs."""
+        """Return the ruleset generation, which changes whenever any program changes the kernel's rules."""
         return await trio.to_thread.run_sync(netlink.generation)
 
     async def chains(self) -> frozenset[tuple[str, str]]:
-        """The family and name of each chain in Hivemind's tables; empty if there is no table."""
+        """Return the family and name of each chain in Hivemind's tables; empty if there is no table."""
         return await trio.to_thread.run_sync(netlink.chains, TABLE)
 
     async def count_rules(self) -> Mapping[tuple[str, str], int]:
-        """The number of rules in Hivemind's tables, by family and chain; empty chains are left out."""
+        """Count the rules in Hivemind's tables, by family and chain. Empty chains are omitted."""
         return await trio.to_thread.run_sync(netlink.count_rules, TABLE)
 
     async def count_elements(self, family: Family, sets: Collection[str]) -> Mapping[str, int]:
-        """The number of elements in each of the sets and maps with these names."""
+        """Count the elements of each named set or map."""
         return await trio.to_thread.run_sync(netlink.count_elements, family.table, TABLE, sets)
 
     async def counters(self, family: Family) -> dict[str, int]:
-        """The number of packets by counter name."""
+        """Return the packet count of each named counter."""
         return await trio.to_thread.run_sync(netlink.counters, family.table, TABLE)
 
     async def _run(self, command: Sequence[str], stdin: str = "") -> str:

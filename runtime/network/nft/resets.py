@@ -1,8 +1,9 @@
-"""Resets the TCP connections whose server can no longer do so, because it is off or fenced.
+"""Reset clients' TCP connections to a server that cannot reset them itself, because it is down or fenced.
 
-A client accepts a reset only with the exact sequence number, which nobody here knows. But it answers a segment with a
-wrong number by an acknowledgement with the right one (RFC 9293, 3.10.7.4), and the kernel turns that into the reset. So
-this also reaches a client that only waits. CTDB calls such a segment a tickle.
+A client accepts a reset only with the exact sequence number, which this node does not know. But a client responds to a
+segment with a wrong number by sending an ACK with the right number (RFC 9293, 3.10.7.4), and an nftables reject rule
+turns that ACK into a valid reset. This also reaches a client that is idle and only waiting. CTDB calls such a provoking
+segment a *tickle*.
 """
 
 from __future__ import annotations
@@ -23,24 +24,26 @@ Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 TABLE = "hivemind_resets"
 _REJECT_S = 60
-"""For a client whose connection is still being opened, and that repeats its first packet at growing intervals."""
+"""How long the reject rule covers a flow. A client that is still connecting retransmits its SYN at growing
+intervals.
+"""
 _MOST_DOUBTED = 10_000
 _TICKLE_MARK = 0x686D7273
 
 
 async def reset_connections(backends: Collection[Subnet], list_spared: Callable[[], Collection[str]] = tuple) -> int:
-    """Reset the connections that this machine passes on or makes to `backends`, and return their number.
+    """Reset the connections that this machine forwards or makes to `backends`, and return how many there were.
 
-    Connections to the addresses of `list_spared` only get a tickle, and are not counted. They go on if the server at
-    the address knows them, and otherwise it resets them. Raises NftError and OSError.
+    Connections to the addresses returned by `list_spared` only get a tickle, and are not counted. They continue if the
+    server at that address knows them, and otherwise that server resets them. Raises NftError and OSError.
     """
     found = await trio.to_thread.run_sync(_find_flows, backends)
-    # Only now, so that it has the replicas that have started, and got a connection, in the meantime.
+    # Ask only now, so that the list includes replicas that have started, and got a connection, in the meantime.
     spared = list_spared()
     flows = [flow for flow in found if flow.backend[0] not in spared]
     doubted = [flow for flow in found if flow.backend[0] in spared and flow.is_answered][:_MOST_DOUBTED]
-    # The entry of an attempt outlasts it by two minutes, and would lead the next connection from its port astray, too.
-    # Without it, the attempt's next packet gets a backend that serves.
+    # The conntrack entry of a connection attempt outlives it by two minutes, and would also misdirect the next
+    # connection from the same port. Without the entry, the attempt's next packet gets a working backend.
     attempts = {flow for flow in flows if not flow.is_answered and flow.backend != flow.server}
     if attempts:
         await trio.to_thread.run_sync(delete_tcp_flows, attempts)
@@ -52,12 +55,15 @@ async def reset_connections(backends: Collection[Subnet], list_spared: Callable[
 
 
 async def remove_rules() -> None:
-    """Raises NftError."""
+    """Remove the nftables table with the reject rules. Raises NftError."""
     await Nft().run_script(f"table inet {TABLE}\ndelete table inet {TABLE}\n")
 
 
 def tickle(connections: Iterable[tuple[Endpoint, Endpoint]]) -> None:
-    """Make the client of each pair of client and server send a packet. Needs root, blocks, and raises OSError."""
+    """Send a tickle for each (client, server) pair, which provokes an ACK from the client.
+
+    Requires root. Blocks. Raises OSError.
+    """
     for client, server in connections:
         family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
         with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as raw:
@@ -80,10 +86,10 @@ def _find_flows(backends: Collection[Subnet]) -> list[TcpFlow]:
 
 
 def _render_rejection(flows: Iterable[TcpFlow]) -> str:
-    """Return the script that answers each further packet of `flows` with a reset.
+    """Return the nft script that responds to every further packet of `flows` with a TCP reset.
 
-    That happens before the destination is replaced: a reset for a packet from a bridge passes no rules on its way back,
-    and would have the backend's address, which the client does not know.
+    The rules run before DNAT. A reset for a packet from a bridge passes through no rules on its way back, so after DNAT
+    it would carry the backend's address, which the client does not know.
     """
     table = f"inet {TABLE}"
     lines = [f"add table {table}"]

@@ -1,4 +1,7 @@
-"""Rulesets as values, and the commands (libnftables-json(5)) that turn one ruleset into another. Pure."""
+"""Model nftables rulesets as values, and compute the commands that turn one ruleset into another.
+
+The commands are in the format of libnftables-json(5). This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ class NamedSet(Struct, frozen=True, kw_only=True):
 
     Attributes:
         type: the nft types of a key's parts.
-        elements: the chain of each key; None for the keys of a set.
+        elements: each key's target chain in a map; the values are None in a set.
         interval: whether keys may be address ranges.
     """
 
@@ -39,7 +42,7 @@ class Hook(Struct, frozen=True):
 
 
 class Chain(Struct, frozen=True):
-    """Each rule is a sequence of expressions. A chain without a hook is called by other chains."""
+    """An nftables chain. Each rule is a sequence of expressions. A chain without a hook is called by other chains."""
 
     rules: tuple[tuple[Expression, ...], ...]
     hook: Hook | None = None
@@ -57,7 +60,7 @@ IPV4, IPV6 = Family("ip", "ipv4_addr", "icmp"), Family("ip6", "ipv6_addr", "icmp
 
 
 class Ruleset(Struct, frozen=True):
-    """The contents of one family's table, by name."""
+    """The sets, chains and counters of one IP family's table, by name."""
 
     sets: Mapping[str, NamedSet] = field(default_factory=dict)
     chains: Mapping[str, Chain] = field(default_factory=dict)
@@ -66,19 +69,21 @@ class Ruleset(Struct, frozen=True):
 
 
 def remove_table(family: Family = IPV4) -> list[Command]:
-    """Removes the table, if there is one: deleting would fail without it, so it is added first."""
+    """Return the commands that remove the table if it exists. They add it first, since deleting a missing table
+    fails.
+    """
     table = {"table": {"family": family.table, "name": TABLE}}
     return [{"add": table}, {"delete": table}]
 
 
 def replace_table(new: Ruleset) -> list[Command]:
-    """Replaces the table and all its contents."""
+    """Return the commands that replace the table and all its contents."""
     table = {"table": {"family": new.family.table, "name": TABLE}}
     return [*remove_table(new.family), {"add": table}, *changes(Ruleset(family=new.family), new)]
 
 
 def changes(old: Ruleset, new: Ruleset) -> list[Command]:
-    """The commands that turn `old` into `new`, to be run in one transaction. Both have the same family."""
+    """Return the commands that turn `old` into `new`, to be run in one transaction. Both must have the same family."""
     in_table = partial(_in_table, new.family)
     return [
         *({"add": in_table("counter", name=name)} for name in sorted(new.counters - old.counters)),
@@ -90,7 +95,7 @@ def changes(old: Ruleset, new: Ruleset) -> list[Command]:
 
 
 InTable = Callable[..., Expression]
-"""Describes an object of the table, given its kind and fields."""
+"""A function that builds the JSON for an object in the table, given its kind and fields."""
 
 
 def _in_table(family: Family, kind: str, **fields: Any) -> Expression:
@@ -98,7 +103,10 @@ def _in_table(family: Family, kind: str, **fields: Any) -> Expression:
 
 
 def _set_additions(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
-    """Adds new sets without their elements: rules refer to sets, and the elements of a verdict map to chains."""
+    """Yield the commands that create new sets, still empty.
+
+    The elements come later, because rules refer to sets while the elements of a verdict map refer to chains.
+    """
     for name in new.sets.keys() - old.sets.keys():
         added = new.sets[name]
         values = {"map": "verdict"} if added.verdicts else {}
@@ -147,7 +155,10 @@ def _element_changes(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[
 
 
 def _removals(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
-    """Empties chains before anything is deleted, since their rules refer to sets, chains and counters."""
+    """Yield the commands that delete obsolete objects.
+
+    Chains are flushed first, because their rules refer to sets, chains and counters.
+    """
     chains = [name for name in old.chains if name not in new.chains]
     for name in chains:
         yield {"flush": in_table("chain", name=name)}

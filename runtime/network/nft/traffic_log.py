@@ -1,6 +1,6 @@
-"""Writes the connections that policies log to the daemon's log.
+"""Write the connections logged by network policies to the daemon's log.
 
-The kernel sends them as netlink messages of NFLOG (linux/netfilter/nfnetlink_log.h).
+The kernel sends them as NFLOG netlink messages (linux/netfilter/nfnetlink_log.h).
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class LoggedPacket(Struct, frozen=True):
 
 
 async def follow(group: int) -> None:
-    """Logs the packets of an NFLOG group until cancelled."""
+    """Log the packets of an NFLOG group until cancelled."""
     try:
         raw = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
     except OSError as error:
@@ -82,7 +82,7 @@ def _config(group: int, kind: int, value: bytes) -> bytes:
 
 
 def parse(data: bytes) -> Iterator[LoggedPacket]:
-    """The packets in the data of one read; other messages are ignored."""
+    """Yield the logged packets in the data of one netlink read, ignoring other messages."""
     for kind, body in messages(data):
         if kind == _ULOG << 8 | _PACKET:
             fields = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
@@ -92,7 +92,7 @@ def parse(data: bytes) -> Iterator[LoggedPacket]:
 
 
 def _parse_packet(prefix: bytes, packet: bytes) -> LoggedPacket | None:
-    """`prefix` is ``<verdict> <policy>``, `packet` the packet's first bytes; None if these are too few."""
+    """Parse a logged packet from its first bytes and its ``<verdict> <policy>`` prefix. None if it is too short."""
     if len(packet) < 20 or (packet[0] >> 4 == 6 and len(packet) < _IPV6_BYTES):
         return None
     verdict, _, policy = prefix.rstrip(b"\0").decode(errors="replace").partition(" ")

@@ -1,4 +1,8 @@
-"""Finds UDP frontends that lost a backend or got their first one, whose clients the kernel must reassign. Pure."""
+"""Detect UDP frontends (published or virtual ports) that lost a backend or got their first backend.
+
+The conntrack entries of their clients must then be deleted, so that the kernel assigns new backends. This module does
+no I/O.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ Endpoint = tuple[str, int]
 
 
 class UdpBackends:
-    """Keeps the backends of each UDP frontend.
+    """Tracks the backends of each UDP frontend, and collects the frontends whose backends changed.
 
     The backends from before this daemon's start are unknown, so a frontend also counts as changed when it is new here.
     """
@@ -22,7 +26,7 @@ class UdpBackends:
         self._opened: list[Frontend] = []
 
     def set(self, frontend: Frontend, backends: Set[Endpoint], *, is_local: bool = False) -> None:
-        """`is_local`: whether the frontend is a port of the mode `host`."""
+        """Record a frontend's current backends. `is_local` says whether it is a `host`-mode port."""
         before = self._backends.get(frontend)
         if is_local and backends and not before:
             self._opened.append(frontend)
@@ -35,11 +39,11 @@ class UdpBackends:
         del self._backends[frontend]
 
     def take_changed(self) -> dict[Frontend, Set[Endpoint]]:
-        """The frontends that lost a backend since the last call, with the backends that they have now."""
+        """Return the frontends that lost a backend since the last call, with their current backends."""
         changed, self._changed = self._changed, {}
         return changed
 
     def take_opened(self) -> list[Frontend]:
-        """The ports of the mode `host` that got their first backend since the last call."""
+        """Return the `host`-mode ports that got their first backend since the last call."""
         opened, self._opened = self._opened, []
         return opened

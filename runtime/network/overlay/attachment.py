@@ -1,4 +1,4 @@
-"""The network configuration of new containers."""
+"""The interface through which new containers get their network and DNS resolvers from the overlay."""
 
 from __future__ import annotations
 
@@ -8,28 +8,30 @@ from msgspec import Struct
 
 
 class NetworkNotReady(Exception):
-    """The overlay is still being set up, or cannot isolate the container. The operation is tried again."""
+    """The overlay is still being set up, or cannot isolate the container. The operation will be retried."""
 
 
 class Attachment(Struct, frozen=True):
-    """The engine's network to which a container is connected, and its DNS resolvers in the order of their use."""
+    """The engine network that a container is connected to, and its DNS resolvers in order of preference."""
 
     network: str
     resolvers: tuple[str, ...] = ()
 
 
 Attach = Callable[[], Awaitable[Attachment | None]]
-"""Returns the configuration of a new container; None connects it to the engine's default network.
-Raises NetworkNotReady."""
+"""A function that returns a new container's network configuration, or None for the engine's default network.
+
+Raises NetworkNotReady.
+"""
 
 
 Admit = Callable[[str], Awaitable[None]]
-"""Returns when the containers of the task with this id may start. Raises NetworkNotReady."""
+"""A function that waits until the containers of the task with this id may start. Raises NetworkNotReady."""
 
 
 async def admit_all(task_id: str) -> None:
-    """The `Admit` of nodes without packet rules."""
+    """Admit every task at once. This is the `Admit` for nodes without packet rules."""
 
 
 async def default_network() -> None:
-    """The `Attach` of nodes without an overlay."""
+    """Select the engine's default network. This is the `Attach` for nodes without an overlay."""

@@ -1,4 +1,4 @@
-"""Detects which optional features of the overlay this machine supports, for the node's status."""
+"""Detect which optional features of the overlay this machine supports, for the node's status."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MODULES = Path("/lib/modules")
 
 
 async def detect() -> tuple[Capability, ...]:
-    """Raises OverlayError."""
+    """Return whether this machine supports WireGuard, IPv6 and IPVS. Raises OverlayError."""
     return (await wireguard.capability(), await trio.to_thread.run_sync(_ipv6), await trio.to_thread.run_sync(_ipvs))
 
 

@@ -1,4 +1,4 @@
-"""The changes that can be made to the kernel's links, routes, and neighbour and forwarding entries. Pure.
+"""The overlay network's changes to kernel links, routes, and neighbour and forwarding entries, as values.
 
 Changes refer to links by name, not by index, so that a change can refer to a link that an earlier one adds.
 """
@@ -31,13 +31,13 @@ class AddVxlan(Change, frozen=True):
 
 
 class AddWireguard(Change, frozen=True):
-    """Adds a WireGuard interface: the kernel's or, where it has none, one of the program wireguard-go."""
+    """Add a WireGuard interface, using the kernel's implementation or, failing that, wireguard-go."""
 
     name: str
 
 
 class ConfigureWireguard(Change, frozen=True):
-    """Configures the interface with this node's private key and exactly these peers."""
+    """Configure the WireGuard interface with this node's private key and exactly these peers."""
 
     link: str
     port: int
@@ -49,7 +49,7 @@ class DeleteLink(Change, frozen=True):
 
 
 class SetLink(Change, frozen=True):
-    """Sets the MTU and brings the link up."""
+    """Set a link's MTU and bring it up."""
 
     name: str
     mtu: int
@@ -66,7 +66,7 @@ class AddAddress(Change, frozen=True):
 
 
 class AddRoute(Change, frozen=True):
-    """Adds a route, or replaces the overlay's present route to the same subnet."""
+    """Add a route, or replace the overlay's current route to the same subnet."""
 
     route: Route
 

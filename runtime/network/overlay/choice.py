@@ -1,4 +1,4 @@
-"""Decides at the daemon's start whether it takes part in the overlay.
+"""Decide at daemon startup whether this node takes part in the overlay network.
 
 The overlay changes the machine's links, routes and packet rules. It is disabled wherever these might belong to another
 machine or daemon. The reason is logged, and published ports still work through the routing mesh.
@@ -23,7 +23,7 @@ _CREDENTIALS = struct.Struct("3i")
 
 
 class Choice(Struct, frozen=True):
-    """`reason` says why the mode is OFF."""
+    """The overlay mode chosen for this node. If it is OFF, `reason` says why."""
 
     mode: OverlayMode
     reason: str = ""
@@ -68,7 +68,7 @@ def _has_net_admin() -> bool:
 
 
 def _other_namespace(path: str) -> str | None:
-    """Why the engine behind the socket `path` may not be in this process's network namespace; None if it is."""
+    """Return why the engine at socket `path` may be in another network namespace, or None if it is in this one."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connected:
             connected.connect(path)

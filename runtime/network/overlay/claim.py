@@ -1,6 +1,6 @@
-"""The right to set up the overlay, which one daemon per network namespace can hold.
+"""A lock that lets only one daemon per network namespace set up the overlay network.
 
-It is an abstract socket, whose name can be bound once per network namespace.
+The lock is an abstract Unix socket, whose name can be bound only once per network namespace.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class Claim:
         self._socket.shutdown(socket.SHUT_RD)
 
     def take(self) -> bool:
-        """Returns False if another daemon in this network namespace holds the claim."""
+        """Acquire the lock. Returns False if another daemon in this network namespace holds it."""
         try:
             self._socket.bind(_NAME)
         except OSError:
@@ -29,9 +29,9 @@ class Claim:
 
 
 def is_held_by_old_daemon() -> bool:
-    """Whether the holder is of a version without a DNS standby, as after a downgrade.
+    """Return whether the lock is held by an old daemon version that has no DNS standby, as after a downgrade.
 
-    The claim of such a version accepts datagrams, while later ones refuse them with EPIPE.
+    Such a version's lock socket accepts datagrams, while later versions refuse them with EPIPE.
     """
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
         try:

@@ -1,4 +1,4 @@
-"""Runs the programs that configure the overlay."""
+"""Run the external programs that configure the overlay network, such as iptables-restore and wg."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class CommandFailed(OverlayError):
 
 
 async def run(command: Sequence[str], stdin: str = "", *, name: str = "") -> str:
-    """Returns the program's output. `name` replaces its name in error messages.
+    """Run a program and return its output. `name` replaces the program's name in error messages.
 
     Raises:
         CommandFailed: it returned an exit status other than 0.

@@ -1,11 +1,11 @@
-"""Checks the network of this node's containers by sending probes from within one of them.
+"""Check the network of this node's containers by sending probes from within one of them.
 
 A firewall may drop packets from or to the containers' bridge while the nodes' own packets pass, which probes between
-nodes cannot detect. So this module queries this node's resolver and pings containers of other nodes (ICMP echo) from
-the network namespace of a running container.
+nodes cannot detect. So this module queries this node's DNS resolver, and pings containers on other nodes (ICMP echo),
+from the network namespace of a running container.
 
-A resolver is also silent while its daemon starts or is overloaded. So the node sends the same query itself, and only
-an answer to that one points to the network.
+A resolver is also silent while its daemon is starting or overloaded. So the node sends the same query from its own
+namespace, and the network is blamed only if that query is answered while the container's is not.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from runtime.network.overlay.plan import BRIDGE, DNS_PORT, OverlayPlan
 log = structlog.get_logger()
 
 MAX_MISSES = 3
-"""Unanswered probes in a row until a problem is reported."""
+"""The number of consecutive unanswered probes after which a problem is reported."""
 
 
 class RemoteContainer(Struct, frozen=True):
@@ -44,11 +44,11 @@ class LocalOverlay(Protocol):
 
     @property
     def containers(self) -> Sequence[str]:
-        """The engine's ids of the containers that run on this node's part."""
+        """The engine's ids of the containers that run on this node's overlay network."""
         ...
 
     async def pid(self, engine_id: str) -> int | None:
-        """A container's first process; None if it does not run. Raises EngineError."""
+        """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         ...
 
 
@@ -58,7 +58,7 @@ async def run(
     on_change: Callable[[tuple[str, ...]], None],
     period_s: float,
 ) -> None:
-    """Sends probes until cancelled. Calls `on_change` with messages for users whenever the problems change."""
+    """Send probes until cancelled. Calls `on_change` with user-facing messages whenever the problems change."""
     current: tuple[str, ...] = ()
 
     def set_problems(problems: tuple[str, ...]) -> None:
@@ -95,7 +95,7 @@ async def _probe_from(
     set_problems: Callable[[tuple[str, ...]], None],
     period_s: float,
 ) -> None:
-    """Runs as long as the container. Raises OSError when its network is gone."""
+    """Probe from one container for as long as it runs. Raises OSError when its network is gone."""
     unanswered_queries = lost_queries = 0
     silent: list[RemoteContainer] = []
     round_ = 0
@@ -118,7 +118,11 @@ async def _probe_from(
 def _problems(
     plan: OverlayPlan, unanswered_queries: int, lost_queries: int, silent: Sequence[RemoteContainer]
 ) -> tuple[str, ...]:
-    """`lost_queries`: how many of the last unanswered queries the resolver did answer for the node itself."""
+    """Turn the counts of missed probes into user-facing messages.
+
+    `lost_queries` is how many of the container's last unanswered queries the resolver did answer when the node itself
+    asked.
+    """
     problems = []
     no_answer = f"containers get no response from this node's resolver, {plan.gateway}"
     if lost_queries >= MAX_MISSES:

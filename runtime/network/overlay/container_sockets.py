@@ -20,26 +20,26 @@ _PACKET_BYTES = 4096
 
 
 class ResolverProbe:
-    """Finds out whether a resolver answers. `sender` is a UDP socket that does not block."""
+    """Checks whether a DNS resolver responds. `sender` is a non-blocking UDP socket."""
 
     def __init__(self, sender: socket.socket) -> None:
         self._sender = sender
 
     def query(self, address: str) -> None:
-        """Asks a resolver for the name of its own address, which it answers without asking others. Raises OSError."""
+        """Ask a resolver for the name of its own address, which it can answer without forwarding. Raises OSError."""
         query = dns.message.make_query(dns.reversename.from_address(address), "PTR")
         self._sender.sendto(query.to_wire(), (address, DNS_PORT))
 
     def has_answered(self) -> bool:
-        """Whether an answer has arrived since the last call."""
+        """Return whether an answer has arrived since the last call."""
         return bool(_received(self._sender))
 
 
 class ContainerSockets:
-    """Sends DNS queries, by `resolver`, and ICMP echo requests from the network namespace of a process."""
+    """Sends DNS queries (through `resolver`) and ICMP echo requests from the network namespace of a process."""
 
     def __init__(self, pid: int) -> None:
-        """Blocks briefly: run it in a thread. Raises OSError."""
+        """Open the sockets in the network namespace of `pid`. Blocks briefly: run it in a thread. Raises OSError."""
         self._dns, self._icmp = in_network_of(pid, _open_sockets)
         self.resolver = ResolverProbe(self._dns)
         self._identifier = os.getpid() & 0xFFFF
@@ -52,18 +52,19 @@ class ContainerSockets:
         self._icmp.close()
 
     def ping(self, address: str) -> None:
-        """Sends an ICMP echo request. Raises OSError."""
+        """Send an ICMP echo request. Raises OSError."""
         message = _ICMP_HEADER.pack(_ECHO_REQUEST, 0, 0, self._identifier, 0)
         message = _ICMP_HEADER.pack(_ECHO_REQUEST, 0, _checksum(message), self._identifier, 0)
         self._icmp.sendto(message, (address, 0))
 
     def has_ponged(self, address: str) -> bool:
-        """Whether `address` has answered an echo request since the last call."""
+        """Return whether `address` has replied to an echo request since the last call."""
         return any(sender == address and self._is_reply(packet) for packet, sender in _received(self._icmp))
 
     def _is_reply(self, packet: bytes) -> bool:
-        """Whether an IP packet is a reply to a request of ours. The socket also receives the container's own
-        replies."""
+        """Return whether an IP packet is a reply to one of our pings. The socket also sees the container's own
+        replies.
+        """
         message = packet[(packet[0] & 15) * 4 :]
         if len(message) < _ICMP_HEADER.size:
             return False
@@ -72,7 +73,7 @@ class ContainerSockets:
 
 
 def _received(receiving: socket.socket) -> list[tuple[bytes, str]]:
-    """The queued packets with their senders' addresses."""
+    """Read all queued packets, with their senders' addresses."""
     packets = []
     with suppress(BlockingIOError):
         while True:
@@ -82,14 +83,14 @@ def _received(receiving: socket.socket) -> list[tuple[bytes, str]]:
 
 
 def _checksum(data: bytes) -> int:
-    """The Internet checksum (RFC 1071) of an even number of bytes."""
+    """Return the Internet checksum (RFC 1071) of an even number of bytes."""
     total: int = sum(struct.unpack(f"!{len(data) // 2}H", data))
     total = (total >> 16) + (total & 0xFFFF)
     return ~(total + (total >> 16)) & 0xFFFF
 
 
 def _open_sockets() -> tuple[socket.socket, socket.socket]:
-    """A UDP and an ICMP socket. Raises OSError."""
+    """Open a UDP socket and an ICMP socket. Raises OSError."""
     flags = socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     dns_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | flags)
     try:

@@ -1,8 +1,8 @@
-"""Finds the nodes that can be reached without the tunnel, by sending them probes on the direct path. Pure.
+"""Determine which nodes can be reached without the overlay's tunnel, by probing the direct path. Does no I/O.
 
-Nodes on the same network need no tunnel: direct routes to containers are a third faster. But the network may drop
+Nodes on the same network need no tunnel, and direct routes to containers are a third faster. But the network may drop
 packets with containers' addresses, as clouds do with addresses that they did not assign. So a direct route is used only
-once the node has answered a probe on that path, and while it continues to.
+after the node has responded to a probe on that path, and only while it keeps responding.
 """
 
 from __future__ import annotations
@@ -14,15 +14,17 @@ from runtime.network.overlay.probe_tracker import ProbeTracker
 
 PROBES_PER_ROUND = 32
 MAX_MISSES = 2
-"""Unanswered probes in a row until the tunnel is used again. Fewer than for reporting a node as unreachable, since
-using the tunnel without need does no harm."""
+"""The number of consecutive unanswered probes after which the tunnel is used again.
+
+This is lower than the threshold for reporting a node as unreachable, since using the tunnel needlessly does no harm.
+"""
 
 
 class DirectProbes:
     """Tracks which nodes can be reached without a tunnel.
 
     Attributes:
-        reachable: the ids of the nodes that answer on the direct path.
+        reachable: the ids of the nodes that respond on the direct path.
     """
 
     def __init__(self) -> None:
@@ -32,15 +34,17 @@ class DirectProbes:
         self._round = 0
 
     def assume_reachable(self, node_ids: Iterable[str]) -> None:
-        """Starts with the nodes that had direct routes before this daemon started."""
+        """Mark the nodes that had direct routes before this daemon started as initially reachable."""
         self.reachable |= frozenset(node_ids)
 
     def next_round(self, adjacent: Sequence[Peer], should_answer: Callable[[str], bool]) -> list[Peer]:
-        """The nodes to probe now: first those that missed their last probe, then those not probed for longest.
+        """Start a probe round, and return the nodes to probe.
+
+        Reachable nodes that missed their last probe come first, followed by those probed least recently.
 
         Args:
             adjacent: the nodes that have a direct path.
-            should_answer: whether a node is up. The status of other nodes stays as it is.
+            should_answer: returns whether a node is up. The status of the other nodes is left unchanged.
         """
         self._round += 1
         names = {peer.node_id for peer in adjacent}

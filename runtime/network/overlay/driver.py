@@ -1,9 +1,9 @@
-"""Sets up this node's part of the overlay according to the State, and repairs it.
+"""Set up this node's part of the overlay network from the cluster state, and keep repairing it.
 
-The order is: iptables rules, the engine's network (which creates the bridge), then links, entries and routes. Other
-programs may delete any of these; the kernel notifies the driver, which restores them. Steps that fail are retried, and
-reported to the cluster as the reason for the status "degraded". When the daemon ends, everything stays in place, so
-that containers stay connected.
+The order is: iptables rules, the engine's network (which creates the bridge), and then links, neighbour and forwarding
+entries, and routes. Other programs may delete any of these; the kernel notifies the driver, which restores them. Failed
+steps are retried, and reported to the cluster as the reason for the status "degraded". When the daemon exits,
+everything stays in place, so that containers stay connected.
 """
 
 from __future__ import annotations
@@ -46,16 +46,18 @@ log = structlog.get_logger()
 
 _NO_IPV6_YET = "its network was created without IPv6 and still has containers: drain this node to recreate it"
 _MAX_PASSES = 6
-"""A new VXLAN interface takes three: to add it, to configure it, and to add its entries."""
+"""The maximum number of reconciliation passes. A new VXLAN interface takes three: add it, configure it, add its
+entries.
+"""
 
 
 class OverlayConfig(Struct, frozen=True, kw_only=True):
-    """The timings of the overlay.
+    """The intervals and timeouts of the overlay driver.
 
     Attributes:
-        check_s: interval of regular checks, which find changes without a notification of the kernel.
-        settle_s: pause after a notification, because several usually follow each other.
-        first_wait_s: how long a container waits until the overlay is set up for the first time.
+        check_s: the interval between periodic checks, which find changes that caused no kernel notification.
+        settle_s: the pause after a notification, because several usually arrive in a row.
+        first_wait_s: how long a new container waits for the overlay's initial setup.
     """
 
     check_s: float = 10.0
@@ -66,16 +68,20 @@ class OverlayConfig(Struct, frozen=True, kw_only=True):
 
 
 class Names(Protocol):
-    """The DNS resolvers of containers, and problems of this node's own resolver. Implemented by
-    `runtime.network.dns.service.NameService`."""
+    """Provides the DNS resolvers for containers, and the problems of this node's own resolver.
+
+    Implemented by `runtime.network.dns.service.NameService`.
+    """
 
     def resolvers(self, plan: OverlayPlan) -> tuple[str, ...]: ...
     def problems(self) -> Sequence[str]: ...
 
 
 class Probes(Protocol):
-    """Problems found by probes, and the nodes that can be reached without the tunnel. Implemented by
-    `runtime.network.overlay.prober.Prober`."""
+    """Provides the problems found by probes, and the nodes that can be reached without the tunnel.
+
+    Implemented by `runtime.network.overlay.prober.Prober`.
+    """
 
     def problems(self) -> Sequence[str]: ...
     def directly_reachable(self) -> frozenset[str]: ...
@@ -86,12 +92,13 @@ class Overlay:
     """Keeps this node's part of the overlay network in line with the replicated state.
 
     Args:
-        labels: the labels of the engine's network. A network of the same name with other labels belongs to others.
+        labels: the labels of the engine's network. A network of the same name with other labels belongs to someone
+            else.
 
     Attributes:
         report: this node's current status; None until the overlay was set up for the first time.
         plan: the plan of the last reconciliation; None while the node has no subnet.
-        mtu: the largest packet that the tunnel sends in one piece; None until the first set-up.
+        mtu: the largest packet that the tunnel sends without fragmenting; None until the first set-up.
         adjacent: the nodes that can be probed on the direct path.
         containers: the engine's ids of the containers on the overlay's network.
     """
@@ -135,7 +142,7 @@ class Overlay:
     # -- for other components
 
     async def attach(self) -> Attachment | None:
-        """The network configuration of a new container; None if it must use the engine's default network.
+        """Return a new container's network configuration, or None if it must use the engine's default network.
 
         Raises:
             NetworkNotReady: the first set-up has not ended yet.
@@ -149,16 +156,16 @@ class Overlay:
         return Attachment(NETWORK, self._names.resolvers(self.plan))
 
     async def wait_set_up(self) -> None:
-        """Wait for the end of the first set-up, but at most `first_wait_s`."""
+        """Wait until the initial setup has finished, for at most `first_wait_s`."""
         with trio.move_on_after(self._config.first_wait_s):
             await self._has_reported.wait()
 
     async def pid(self, engine_id: str) -> int | None:
-        """A container's first process; None if it does not run. Raises EngineError."""
+        """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         return await self._network.pid(engine_id)
 
     async def next_report(self) -> None:
-        """Waits for the end of the next reconciliation, which updates the attributes."""
+        """Wait until the next reconciliation has finished and updated the attributes."""
         await self._next_report.wait()
 
     def reconcile_soon(self) -> None:
@@ -167,7 +174,7 @@ class Overlay:
     # -- running
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Runs until cancelled. Leaves everything in place."""
+        """Reconcile the overlay until cancelled. Everything is left in place afterwards."""
         if self._is_removed:
             return
         self._scope, self._ended = trio.CancelScope(), trio.Event()
@@ -214,7 +221,7 @@ class Overlay:
         self._next_report = trio.Event()
 
     async def _reconcile(self) -> OverlayReport | None:
-        """Applies all changes that are due. Returns None while this daemon's facts have not reached the State."""
+        """Apply all due changes and return the status, or None until this daemon's facts are in the cluster state."""
         wanted = self.plan = plan(self._fsm.state, self._node_id)
         if wanted is None:
             node = self._fsm.state.nodes.get(self._node_id)
@@ -259,13 +266,16 @@ class Overlay:
         return OverlayReport(status, "; ".join(reasons), self._capabilities)
 
     def _locate(self, wanted: OverlayPlan, actual: KernelState) -> OverlayPlan:
-        """Adapts the plan to NAT. An address that an interface had before is not translated: its link is down."""
+        """Adjust the plan if this node is behind NAT, meaning that no interface has its advertised address.
+
+        An address that an interface had earlier does not count as NAT: its link is merely down.
+        """
         if reconciler.find_link(actual.links, wanted.address) is not None:
             self._own_address = wanted.address
         return wanted if wanted.address == self._own_address else behind_nat(wanted, actual.default_sources)
 
     def _ipv6_problem(self, wanted: OverlayPlan, actual: KernelState) -> str | None:
-        """Why containers of this node cannot have IPv6."""
+        """Return why this node's containers cannot have IPv6, or None if they can."""
         capability = next((each for each in self._capabilities if each.name == IPV6), None)
         if capability is not None and not capability.available:
             return f"its containers have no IPv6: {capability.detail}"
@@ -284,10 +294,10 @@ class Overlay:
         return None
 
     async def _adjacent(self, wanted: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
-        """The nodes that can be probed on the direct path.
+        """Return the nodes that can be probed on the direct path.
 
-        Empty with a strict rp_filter: while only one of two nodes uses the direct path, requests and answers take
-        different paths, and the filter drops them.
+        The result is empty with a strict rp_filter: while only one of two nodes uses the direct path, requests and
+        replies take different paths, and the filter drops them.
         """
         if wanted.direct_nodes is None:
             return ()
@@ -300,7 +310,7 @@ class Overlay:
         return reconciler.adjacent(wanted, actual)
 
     async def _update_capabilities(self, wanted: OverlayPlan) -> None:
-        """Detects the machine's capabilities once, and again while one that the plan needs is missing."""
+        """Detect the machine's capabilities once, and again as long as a capability that the plan needs is missing."""
         needed = {wanted.encryption.value} | ({IPV6} if wanted.ranges6 else set())
         if not self._capabilities or any(
             not capability.available and capability.name in needed for capability in self._capabilities
@@ -311,7 +321,7 @@ class Overlay:
             self._capabilities = capabilities
 
     async def _apply_changes(self, wanted: OverlayPlan, actual: KernelState) -> KernelState:
-        """Applies changes until the kernel's state is as planned, and returns that state."""
+        """Apply changes until the kernel's state matches the plan, and return that state."""
         bridge_was_missing = False
         for _ in range(_MAX_PASSES):
             changes = reconciler.changes(wanted, actual)
@@ -327,12 +337,12 @@ class Overlay:
         raise OverlayError(f"the kernel accepted these changes, but they have no effect: {changes}")
 
     async def _reattach_containers(self) -> None:
-        """Connects running containers to the bridge after it was deleted and restored."""
+        """Reconnect running containers to the bridge after it was deleted and restored."""
         reattached = await self._kernel.reattach_containers(await self._network.pids())
         log.warning("overlay_bridge_put_back", bridge=BRIDGE, containers=reattached)
 
     async def remove(self) -> None:
-        """Stops `run` and removes this node's part of the overlay, which must have no containers.
+        """Stop `run` and remove this node's part of the overlay, which must have no containers.
 
         Raises:
             OverlayError, EngineError: a part could not be removed.

@@ -1,7 +1,7 @@
-"""The UDP socket that sends and answers the overlay's probes.
+"""The UDP socket that sends the overlay's connectivity probes and responds to those of other nodes.
 
-A packet consists of its kind, a random token and, in long probes, padding. An answer has no padding, so that this
-node cannot be used to amplify traffic.
+A packet consists of its kind, a random token and, in long probes, padding. A response has no padding, so that this node
+cannot be used to amplify traffic.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from runtime.network.overlay.plan import ECHO_PORT
 _PROBE, _ANSWER = b"hm?", b"hm!"
 _TOKEN_BYTES = 8
 _HEADERS_BYTES = 28
-"""IP (20) and UDP (8)."""
+"""The size of the headers: IP (20) and UDP (8)."""
 _IP_FREEBIND, _IP_MTU_DISCOVER, _IP_PMTUDISC_DO = 15, 10, 2
 _DATAGRAM_BYTES = 65536
 
@@ -29,15 +29,15 @@ Key = TypeVar("Key")
 
 
 class EchoSocket(Generic[Key]):
-    """Sends and answers the probes of the overlay.
+    """Sends overlay probes, and responds to probes from other nodes.
 
     Args:
-        address: this node's address in the overlay from which probes are sent, and on which they are answered.
-        on_answer: called with the key of each probe that is answered in time.
+        address: this node's address in the overlay, on which probes are sent and received.
+        on_answer: called with the key of each probe that gets a response in time.
     """
 
     def __init__(self, address: str, on_answer: Callable[[Key], None]) -> None:
-        """Raises OSError."""
+        """Bind the socket. Raises OSError."""
         self._on_answer = on_answer
         self._pending: dict[bytes, Key] = {}
         self._socket = _bound(address)
@@ -51,18 +51,18 @@ class EchoSocket(Generic[Key]):
         self._socket.close()
 
     def expire(self) -> None:
-        """Ignores answers to all earlier probes from now on."""
+        """Ignore any further responses to the probes sent so far."""
         self._pending.clear()
 
     def probe(self, address: str, key: Key, packet_bytes: int = 0) -> None:
-        """Sends a probe, padded so that the packet has `packet_bytes` with its headers. Errors count as no answer."""
+        """Send a probe, padded to `packet_bytes` including headers. A send error counts as no response."""
         token = secrets.token_bytes(_TOKEN_BYTES)
         self._pending[token] = key
         with suppress(OSError):
             self._socket.sendto((_PROBE + token).ljust(packet_bytes - _HEADERS_BYTES, b"\0"), (address, ECHO_PORT))
 
     async def run(self, ranges: Callable[[], Sequence[str]]) -> None:
-        """Receives answers, and answers probes from addresses in the overlay's ranges, until cancelled."""
+        """Receive responses, and respond to probes from addresses in the overlay's ranges, until cancelled."""
         while True:
             await trio.lowlevel.wait_readable(self._socket)
             with suppress(OSError):
@@ -76,8 +76,10 @@ class EchoSocket(Generic[Key]):
 
 
 def _bound(address: str) -> socket.socket:
-    """A socket bound to `address`, even while no interface has it. Its packets are not fragmented, so that long probes
-    test the path's MTU."""
+    """Return a socket bound to `address`, even if no interface has it yet.
+
+    Its packets are never fragmented, so that long probes test the path's MTU.
+    """
     bound = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         bound.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)

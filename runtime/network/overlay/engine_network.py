@@ -1,4 +1,4 @@
-"""The engine's network, which connects this node's containers to the overlay's bridge."""
+"""Manage the Docker network that connects this node's containers to the overlay's bridge."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class EngineNetwork:
     """The container engine's network for this node's subnet.
 
     Args:
-        labels: the labels of the network. One of the same name with other labels belongs to others.
+        labels: the labels of the network. A network of the same name with other labels belongs to someone else.
 
     Attributes:
         is_usable: whether containers can be connected to the network.
@@ -31,15 +31,15 @@ class EngineNetwork:
         self.is_usable = False
 
     async def find(self) -> NetworkState | None:
-        """Raises EngineError."""
+        """Return the engine's network with the overlay's name, or None. Raises EngineError."""
         return await self._networks.find(NETWORK)
 
     async def pid(self, engine_id: str) -> int | None:
-        """A container's first process; None if it does not run. Raises EngineError."""
+        """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         return await self._networks.pid(engine_id)
 
     async def pids(self) -> list[int]:
-        """The first processes of the running containers on the network. Raises EngineError."""
+        """Return the main pids of the running containers on the network. Raises EngineError."""
         network = await self.find()
         found = []
         for engine_id in () if network is None else network.containers:
@@ -91,7 +91,7 @@ class EngineNetwork:
 
 
 def _is_acceptable(network: NetworkState, spec: NetworkSpec) -> bool:
-    """Whether an existing network can be used although it may differ from `spec`.
+    """Return whether an existing network is usable, even if it differs from `spec`.
 
     Its MTU may differ, since the bridge informs containers about packets that are too large (RFC 1191). While it has
     containers, its IPv6 subnet may differ, too.

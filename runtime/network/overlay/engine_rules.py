@@ -1,4 +1,4 @@
-"""Restores the container engine's iptables rules when another program deletes all of them. Pure.
+"""Restore the container engine's iptables rules after another program has deleted all of them. Does no I/O.
 
 Many firewalls run `nft flush ruleset` when they reload, which deletes Docker's chains. Docker creates them only when it
 starts, and cannot publish ports or create networks without them. Docker's rules are: chains whose names begin with
@@ -40,7 +40,7 @@ class TableRules(Struct, frozen=True):
 
 
 def engine_rules(saved: str) -> dict[str, TableRules]:
-    """The engine's rules in iptables-save's output, for each table that has chains of the engine."""
+    """Extract the engine's rules from the output of iptables-save, for each table that has chains of the engine."""
     by_table = tables(saved)
     bridges = {link for lines in by_table.values() for rule in _own(lines) for link in _LINK.findall(rule)}
     return {
@@ -51,9 +51,9 @@ def engine_rules(saved: str) -> dict[str, TableRules]:
 
 
 class EngineRules:
-    """Tracks the engine's rules of one IP version.
+    """Tracks the engine's iptables rules for one IP version.
 
-    `known` has the rules by table, as they were before they were lost.
+    `known` holds the last known rules by table, from before any loss.
     """
 
     def __init__(self, known: Mapping[str, TableRules] | None = None) -> None:
@@ -66,10 +66,10 @@ class EngineRules:
         return self._lost_at_s is not None
 
     def restore_input(self, saved: str, now_s: float) -> str | None:
-        """The input for `iptables-restore --noflush` that restores lost rules.
+        """Return the input for `iptables-restore --noflush` that restores lost rules.
 
-        None if no rules are lost, or the engine still has time to restore them itself. Must be called for each output
-        of iptables-save, `saved`.
+        Returns None if no rules are lost, or if the engine still has time to restore them itself. Call this with every
+        output of iptables-save, as `saved`.
         """
         present = engine_rules(saved)
         lost = {name: rules for name, rules in self.known.items() if name not in present}
@@ -86,7 +86,7 @@ class EngineRules:
 
 
 def _own(lines: Sequence[str]) -> Iterator[str]:
-    """The rules in the engine's chains, except those that `firewall` adds there."""
+    """Yield the rules in the engine's chains, except those that `firewall` adds there."""
     return (line for line in lines if line.startswith(f"-A {_OWN}") and not is_own(line))
 
 

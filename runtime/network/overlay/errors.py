@@ -1,4 +1,4 @@
-"""The error of this package."""
+"""The exception raised when the overlay network cannot be set up or repaired."""
 
 from __future__ import annotations
 

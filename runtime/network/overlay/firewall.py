@@ -1,7 +1,9 @@
-"""iptables rules that let the overlay's packets pass where other rules drop them, in the format of iptables-save. Pure.
+"""Generate the iptables rules that let overlay packets pass where other rules would drop them.
+
+The rules are in the format of iptables-save. This module does no I/O.
 
 **Between containers** (`CHAIN` in the filter table). Docker sets the policy of FORWARD to DROP, and provides the chain
-DOCKER-USER for rules of others; the jump to `CHAIN` is there. Without Docker's chains it is in FORWARD, if that drops
+DOCKER-USER for third-party rules; the jump to `CHAIN` is there. Without Docker's chains it is in FORWARD, if that drops
 by policy or the overlay is encrypted. For containers of one node, Docker has a rule of its own, which can be missing if
 other rules changed while it created the network.
 
@@ -9,13 +11,15 @@ other rules changed while it created the network.
 Docker knows only this node's subnet, and would also hide the addresses of containers that talk to other nodes.
 
 **From clients to published ports** (`PUBLISHED`). The destination was already replaced by a container's address. The
-jump follows that to DOCKER-USER, so that administrators can refuse clients there, as for Docker's own published ports.
+jump comes after the jump to DOCKER-USER, so that administrators can refuse clients there, as for Docker's own published
+ports.
 
 **From other machines straight to containers** (`PUBLISHED`, too). Docker 28 and later accept all packets to an open
 network. Where the policy of FORWARD is DROP, they are dropped here, unless a rule in DOCKER-USER has accepted them.
 
 **To networks made by an old Docker** (`CHAIN` in the raw table). Docker 28 and later drop packets to a container that
-arrive by any other link than its bridge, unless the network was created as an open one, which takes such a version.
+arrive by any other link than its bridge, unless the network was created as an open one, which itself requires Docker
+28.
 
 **To this node's own addresses in the overlay** (`INPUT`): its resolver, its proxy and its probes.
 
@@ -41,7 +45,7 @@ _MULTICAST, _MULTICAST6 = "224.0.0.0/4", "ff00::/8"
 
 
 class _Chain(Struct, frozen=True, kw_only=True):
-    """A chain of the firewall, with the rules that it should have.
+    """One of the overlay's iptables chains, with its desired rules.
 
     Attributes:
         jump: the rule that jumps to the chain; None if there should be none.
@@ -55,18 +59,18 @@ class _Chain(Struct, frozen=True, kw_only=True):
 
 
 def of_ipv6(plan: OverlayPlan) -> OverlayPlan:
-    """The plan with its IPv6 subnet and ranges in place of those of IPv4, for rules of ip6tables."""
+    """Return the plan with its IPv6 subnet and ranges in place of the IPv4 ones, for generating ip6tables rules."""
     return replace(plan, subnet=plan.subnet6, ranges=plan.ranges6, direct_nodes=None, excluded=())
 
 
 def _outer_links(plan: OverlayPlan, underlay: str) -> tuple[str, ...]:
-    """The links that carry packets to and from containers of other nodes."""
+    """Return the links that carry packets to and from containers on other nodes."""
     tunnel = plan.tunnel or underlay
     return (tunnel,) if plan.direct_nodes is None else (underlay, tunnel)
 
 
 def filter_rules(plan: OverlayPlan, underlay: str) -> list[str]:
-    """Rules of `CHAIN` in the filter table."""
+    """Return the rules of `CHAIN` in the filter table."""
     rules = [f"-A {CHAIN} -i {BRIDGE} -o {BRIDGE} -j ACCEPT"]
     for range_ in sorted(plan.ranges):
         for link in _outer_links(plan, underlay):
@@ -79,7 +83,7 @@ def filter_rules(plan: OverlayPlan, underlay: str) -> list[str]:
 
 
 def published_rules(plan: OverlayPlan) -> list[str]:
-    """Rules of `PUBLISHED`: for clients' packets to containers of any node, and for the answers."""
+    """Return the rules of `PUBLISHED`, which accept clients' packets to containers on any node, and the replies."""
     return [
         f"-A {PUBLISHED} {direction} {range_} {_TRANSLATED} -j ACCEPT"
         for range_ in sorted(plan.ranges)
@@ -88,7 +92,7 @@ def published_rules(plan: OverlayPlan) -> list[str]:
 
 
 def input_rules(plan: OverlayPlan, underlay: str) -> list[str]:
-    """Rules of `INPUT`: the proxy accepts clients from anywhere, the resolver and the probes only from the overlay."""
+    """Return the rules of `INPUT`: the proxy accepts any client, the resolver and the probes only the overlay."""
     rules = [f"-A {INPUT} {_TRANSLATED} -j ACCEPT"]
     if plan.encryption is not Encryption.OFF:
         rules.append(f"-A {INPUT} -i {underlay} -j RETURN")
@@ -102,13 +106,13 @@ def input_rules(plan: OverlayPlan, underlay: str) -> list[str]:
 
 
 def raw_rules(plan: OverlayPlan, underlay: str) -> list[str]:
-    """Rules of `CHAIN` in the raw table."""
+    """Return the rules of `CHAIN` in the raw table."""
     links = _outer_links(plan, underlay)
     return [f"-A {CHAIN} -s {range_} -i {link} -j ACCEPT" for range_ in sorted(plan.ranges) for link in links]
 
 
 def nat_rules(plan: OverlayPlan) -> list[str]:
-    """Rules of `CHAIN` in the nat table."""
+    """Return the rules of `CHAIN` in the nat table."""
     multicast = _MULTICAST6 if ":" in plan.subnet else _MULTICAST
     to_excluded = [f"-A {CHAIN} -d {network} -j MASQUERADE" for network in plan.excluded]
     to_overlay = [f"-A {CHAIN} -d {range_} -j RETURN" for range_ in (*sorted(plan.ranges), multicast)]
@@ -116,7 +120,7 @@ def nat_rules(plan: OverlayPlan) -> list[str]:
 
 
 def restore_input(saved: str, plan: OverlayPlan, underlay: str) -> str | None:
-    """The input for `iptables-restore --noflush` that adds missing rules; None if none are missing.
+    """Return the input for `iptables-restore --noflush` that adds the missing rules, or None if there are none.
 
     `saved` is the output of iptables-save.
     """
@@ -138,8 +142,10 @@ def restore_input(saved: str, plan: OverlayPlan, underlay: str) -> str | None:
 
 
 def _raw_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> tuple[_Chain, ...]:
-    """The chain that bypasses Docker's drop rules; none if there are no such rules, because every packet would pass
-    it."""
+    """Return the raw table's chain that bypasses Docker's drop rules.
+
+    It is omitted if there are no such rules, because every packet would have to traverse it.
+    """
     if not any(line.endswith(f" ! -i {BRIDGE} -j DROP") for line in have) and f":{CHAIN}" not in _chains(have):
         return ()
     return (_Chain(name=CHAIN, rules=raw_rules(plan, underlay), jump=f"-A PREROUTING -d {plan.subnet} -j {CHAIN}"),)
@@ -154,7 +160,11 @@ def _published(have: Sequence[str], plan: OverlayPlan, entry: str | None) -> _Ch
 
 
 def _input(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _Chain:
-    """Has a jump only if other rules or the policy may drop packets, because every packet to this machine passes it."""
+    """Return the `INPUT` chain.
+
+    It is only jumped to if other rules or the policy may drop packets, because every packet to this machine would
+    traverse it.
+    """
     has_other_rules = any(line.startswith("-A INPUT ") and not _jumps_to(line, INPUT) for line in have)
     may_drop = has_other_rules or any(line.startswith(":INPUT DROP") for line in have)
     jump = f"-A INPUT -d {plan.subnet} -j {INPUT}" if may_drop else None
@@ -162,7 +172,7 @@ def _input(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _Chain:
 
 
 def removal_input(saved: str) -> str | None:
-    """The input for `iptables-restore --noflush` that removes all of the overlay's rules; None if there are none."""
+    """Return the input for `iptables-restore --noflush` that removes the overlay's rules, or None if there are none."""
     parts = []
     for table, lines in tables(saved).items():
         own_chains = [name for name in OWN if f":{name}" in _chains(lines)]
@@ -179,7 +189,7 @@ _OWN_RULES = tuple(f"-A {name} " for name in OWN)
 
 
 def is_own(line: str) -> bool:
-    """Whether a rule is in one of the overlay's own chains, or jumps to one."""
+    """Return whether a rule is in one of the overlay's own chains, or jumps to one."""
     return line.startswith(_OWN_RULES) or any(_jumps_to(line, name) for name in OWN)
 
 
@@ -188,7 +198,7 @@ def _jumps_to(line: str, chain: str) -> bool:
 
 
 def _entry_chain(lines: Sequence[str], plan: OverlayPlan) -> str | None:
-    """The chain from which to jump to the overlay's own; None if everything may pass, and does so anyway."""
+    """Return the chain from which to jump to the overlay's chain, or None if no filtering is needed."""
     if f":{_USER_CHAIN}" in _chains(lines):
         return _USER_CHAIN
     dropping = any(line.startswith(":FORWARD DROP") for line in lines)
@@ -217,12 +227,12 @@ def _changes(have: Sequence[str], chain: _Chain) -> Iterator[str]:
 
 
 def _is_misplaced(have: Sequence[str], chain: _Chain) -> bool:
-    """Whether the jump comes before the rule that it should follow."""
+    """Return whether the jump comes before the rule that it should follow."""
     return chain.jump in have and chain.after in have and have.index(chain.jump) < have.index(chain.after)
 
 
 def _insertion(have: Sequence[str], jump: str, chain: _Chain) -> str:
-    """The rule `jump` as a command that inserts it at its place."""
+    """Convert the rule `jump` into a command that inserts it at the right position."""
     start = " ".join(jump.split()[:2])
     others = [line for line in have if line.startswith(f"{start} ") and not _jumps_to(line, chain.name)]
     position = others.index(chain.after) + 2 if chain.after in others else 1
@@ -234,7 +244,7 @@ def _chains(lines: Sequence[str]) -> set[str]:
 
 
 def tables(saved: str) -> dict[str, list[str]]:
-    """The lines of iptables-save's output by table: chains first, then rules."""
+    """Split the output of iptables-save into lines by table: chains first, then rules."""
     by_table: dict[str, list[str]] = {}
     for line in saved.splitlines():
         if line.startswith("*"):

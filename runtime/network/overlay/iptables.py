@@ -1,4 +1,4 @@
-"""Keeps the overlay's iptables rules, and the engine's own, in place."""
+"""Keep the overlay network's iptables rules in place, and restore the container engine's rules if they are lost."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Iptables:
         self._engine_rules: dict[bool, EngineRules] = {}
 
     async def load(self) -> None:
-        """Read the engine's rules that an earlier run of the daemon stored. Must precede `ensure`."""
+        """Load the engine's rules that an earlier run of the daemon stored. Call this before `ensure`."""
         stored = await self._rule_store.load()
         self._engine_rules = {ipv6: EngineRules(stored.get(ipv6)) for ipv6 in (False, True)}
 
@@ -50,7 +50,7 @@ class Iptables:
         return problems
 
     async def _with_engine_rules(self, saved: str, ipv6: bool) -> str:
-        """Restores lost rules of the engine, if possible. Returns the output of iptables-save after that."""
+        """Restore the engine's lost rules if possible, and return the resulting output of iptables-save."""
         known = self._engine_rules[ipv6]
         text = known.restore_input(saved, trio.current_time())
         if text is None:
@@ -67,7 +67,7 @@ class Iptables:
         return saved
 
     async def remove(self, *, ipv6: bool) -> None:
-        """Remove the overlay's rules, with `ipv6` also those of ip6tables. Raises OverlayError."""
+        """Remove the overlay's iptables rules and, with `ipv6`, its ip6tables rules. Raises OverlayError."""
         for family in (False, True) if ipv6 else (False,):
             text = firewall.removal_input(await self._kernel.saved_rules(ipv6=family))
             if text is not None:

@@ -1,5 +1,7 @@
-"""The driver's interface to the kernel: netlink (in threads), the programs of iptables and WireGuard, and
-notifications."""
+"""The overlay driver's interface to the kernel's network configuration.
+
+It covers netlink requests (run in threads), the iptables and WireGuard programs, and kernel notifications.
+"""
 
 from __future__ import annotations
 
@@ -34,39 +36,39 @@ _LOCK_WAIT_S = 5
 
 
 class Kernel(Protocol):
-    """All methods raise OverlayError."""
+    """The kernel operations that the overlay driver needs. All methods raise OverlayError."""
 
     async def capabilities(self) -> tuple[Capability, ...]: ...
     async def read_state(self) -> KernelState: ...
     async def apply(self, changes: Sequence[AnyChange]) -> None:
-        """Applies the changes in order, up to the first that fails."""
+        """Apply the changes in order, stopping at the first failure."""
         ...
 
     async def reattach_containers(self, pids: Iterable[int]) -> int:
-        """Connects containers to the bridge again, and returns their number. `pids` are their first processes."""
+        """Reconnect containers to the bridge, given their main `pids`, and return how many were reconnected."""
         ...
 
     async def forward_packets(self, *, ipv6: bool = False) -> None:
-        """Enables IP forwarding, as Docker does."""
+        """Enable IP forwarding, as Docker does."""
         ...
 
     async def has_strict_rp_filter(self, link: str) -> bool:
-        """Whether the link drops packets whose answers would leave by another link (rp_filter 1, RFC 3704)."""
+        """Return whether the link drops packets whose replies would leave by another link (rp_filter 1, RFC 3704)."""
         ...
 
     async def saved_rules(self, *, ipv6: bool = False) -> str:
-        """The output of iptables-save, or ip6tables-save."""
+        """Return the output of iptables-save or, with `ipv6`, of ip6tables-save."""
         ...
 
     async def restore_rules(self, text: str, *, ipv6: bool = False) -> None: ...
 
     async def watch(self, on_loss: Callable[[], None]) -> None:
-        """Calls `on_loss` when a link, route or rule of the overlay may have been deleted, until cancelled."""
+        """Call `on_loss` whenever a link, route or rule of the overlay may have been deleted, until cancelled."""
         ...
 
 
 class HostKernel:
-    """This machine's kernel. `key` is this node's WireGuard key pair."""
+    """The `Kernel` implementation for this machine. `key` is this node's WireGuard key pair."""
 
     def __init__(self, key: TunnelKey) -> None:
         self._key = key
@@ -130,7 +132,7 @@ def _forward_packets() -> None:
 
 
 def _has_strict_rp_filter(link: str) -> bool:
-    """The higher of the two values applies (ip-sysctl.rst)."""
+    """Return whether rp_filter is strict on `link`. The higher of its value and `all` applies (ip-sysctl.rst)."""
     try:
         return max(int((_IPV4 / name / "rp_filter").read_text()) for name in ("all", link)) == 1
     except OSError as error:
@@ -138,8 +140,11 @@ def _has_strict_rp_filter(link: str) -> bool:
 
 
 def _forward_packets6() -> None:
-    """Enables IPv6 forwarding. With forwarding, links ignore router advertisements unless accept_ra is 2
-    (ip-sysctl.rst), so those that accepted them are set to 2."""
+    """Enable IPv6 forwarding.
+
+    With forwarding on, links ignore router advertisements unless accept_ra is 2 (ip-sysctl.rst). So links that accepted
+    them are set to 2.
+    """
     try:
         if (_IPV6 / "all/forwarding").read_text().strip() == "1":
             return
@@ -162,7 +167,7 @@ def _link_name(index: int) -> str | None:
 async def _listen(
     protocol: int, groups: Iterable[int], is_loss: Callable[[bytes], bool], on_loss: Callable[[], None]
 ) -> None:
-    """Subscribes to the groups of a netlink protocol, and calls `on_loss` for datagrams that announce a loss."""
+    """Subscribe to netlink multicast groups, and call `on_loss` for each datagram that `is_loss` accepts."""
     try:
         raw = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK, protocol)
     except OSError:
@@ -180,7 +185,7 @@ async def _listen(
 
 
 def _drain(raw: socket.socket) -> Iterator[bytes | None]:
-    """The queued datagrams; None where the kernel dropped some because the queue was full."""
+    """Yield the queued datagrams, and None wherever the kernel dropped some because the queue was full."""
     while True:
         try:
             yield raw.recv(_DATAGRAM_BYTES)

@@ -1,4 +1,4 @@
-"""The part of the kernel's network configuration that concerns the overlay. Pure."""
+"""Data types for the kernel's links, routes and tunnel settings, as far as they concern the overlay network."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec import Struct
 from runtime.network.overlay.ranges import OwnNetwork
 
 ROUTE_PROTOCOL = 72
-"""Marks the overlay's routes. No routing daemon uses this number (iproute2, rt_protos)."""
+"""The routing protocol number that marks the overlay's routes. No routing daemon uses it (iproute2, rt_protos)."""
 
 
 class VxlanFacts(Struct, frozen=True):
@@ -21,12 +21,12 @@ class VxlanFacts(Struct, frozen=True):
 
 
 class WireguardPeer(Struct, frozen=True, order=True):
-    """Another node in the configuration of WireGuard.
+    """Another node, as a peer in the WireGuard configuration.
 
     Attributes:
         endpoint: its address and port.
-        subnets: the addresses that it may send from and is sent to.
-        keepalive_s: the pause after which an empty packet is sent to it; 0 for never.
+        subnets: its AllowedIPs: the addresses that it may send from, and that are routed to it.
+        keepalive_s: the idle time after which an empty packet is sent to it; 0 for never.
     """
 
     public_key: str
@@ -42,7 +42,7 @@ class WireguardFacts(Struct, frozen=True):
 
 
 class Link(Struct, frozen=True, kw_only=True):
-    """`addresses` have a prefix length. `master` is the bridge of which the link is a port."""
+    """A network interface. `addresses` include a prefix length. `master` is the bridge that the link is a port of."""
 
     name: str
     mtu: int
@@ -60,7 +60,7 @@ class Route(Struct, frozen=True, order=True):
         via: the gateway; empty if the subnet is directly connected.
         link: the outgoing interface; empty if the kernel must reject packets to the subnet.
         onlink: treat the gateway as directly connected, although no address of the link is in its network.
-        source: the address from which this machine's programs send; empty for that of the link.
+        source: the preferred source address for this machine's own packets; empty to use the link's address.
     """
 
     subnet: str
@@ -71,13 +71,15 @@ class Route(Struct, frozen=True, order=True):
 
     @property
     def key(self) -> tuple[str, bool]:
-        """Identifies a route in the kernel's table. A subnet may have a rejecting route besides a normal one, which
-        takes precedence."""
+        """The identity of this route in the kernel's table.
+
+        A subnet may have both a rejecting route and a normal route, in which case the normal route takes precedence.
+        """
         return self.subnet, bool(self.link)
 
 
 class KernelState(Struct, frozen=True, kw_only=True):
-    """The kernel's network configuration as it was read.
+    """A snapshot of the kernel's network configuration.
 
     Attributes:
         links: all links of the machine, by name.

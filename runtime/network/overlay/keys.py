@@ -16,7 +16,7 @@ _KEY_BYTES = PrivateKey.SIZE
 
 
 class TunnelKey(Struct, frozen=True):
-    """Both keys are in base64, as in WireGuard's tools. The string form omits the private key."""
+    """A WireGuard key pair, in base64 as in WireGuard's tools. The string form omits the private key."""
 
     private: str
     public: str
@@ -28,7 +28,7 @@ class TunnelKey(Struct, frozen=True):
 
 
 def load_or_create(folder: Path) -> TunnelKey:
-    """Loads the key pair, or creates one if the file is missing or damaged. Raises OSError."""
+    """Load the key pair, or create one if the file is missing or damaged. Raises OSError."""
     path = folder / FILE
     try:
         raw = base64.b64decode(path.read_text(), validate=True)
@@ -42,7 +42,7 @@ def load_or_create(folder: Path) -> TunnelKey:
 
 
 def forget(folder: Path) -> None:
-    """Deletes the key pair. If the node joins a cluster again, it gets a new one."""
+    """Delete the key pair. If the node joins a cluster again, it gets a new one."""
     (folder / FILE).unlink(missing_ok=True)
 
 

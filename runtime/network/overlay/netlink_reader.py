@@ -1,4 +1,4 @@
-"""Reads the kernel's links, addresses, routes, neighbours and forwarding entries (rtnetlink(7)).
+"""Read the kernel's links, addresses, routes, neighbours and forwarding entries (rtnetlink(7)).
 
 The state is read often, and grows with the number of containers, each of which has a link. Therefore this module
 decodes the kernel's messages itself, and only the fields that are needed; pyroute2 decodes all.
@@ -34,11 +34,11 @@ from runtime.network.rtnetlink import (
 _GET_LINK, _GET_ADDRESS, _GET_ROUTE, _GET_NEIGHBOUR = 18, 22, 26, 30
 _NUMBER = struct.Struct("=I")
 _TYPE_MASK = 0x3FFF
-"""Removes the flags from an attribute's type."""
+"""The mask that removes the flags from an attribute's type."""
 _OVERLAY_LINKS = frozenset({BRIDGE, VXLAN, WIREGUARD})
 _LOOPBACK = "127."
 _ELSEWHERE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
-"""Addresses for documentation, which only a default route covers."""
+"""Addresses reserved for documentation, which only a default route matches."""
 _FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 # linux/if_link.h
@@ -58,7 +58,7 @@ _NDA_DESTINATION, _NDA_MAC, _NDA_LINK = 1, 2, 8
 
 
 def read_state() -> KernelState:
-    """The current state, without that of WireGuard. Blocks briefly: run it in a thread. Raises OverlayError."""
+    """Read the kernel's network state, except for WireGuard. Blocks briefly: use a thread. Raises OverlayError."""
     try:
         return _read_state()
     except OSError as error:
@@ -88,7 +88,10 @@ def _read_state() -> KernelState:
 
 
 def _find_default_sources() -> Iterator[str]:
-    """Connecting a UDP socket asks the routing rules, and sends nothing."""
+    """Yield this machine's source addresses on its default routes.
+
+    Connecting a UDP socket performs a route lookup without sending anything.
+    """
     for family, elsewhere in _ELSEWHERE.items():
         # Without a route, or without IPv6, there is no such address.
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -97,7 +100,9 @@ def _find_default_sources() -> Iterator[str]:
 
 
 def own_networks() -> tuple[OwnNetwork, ...]:
-    """The IPv4 networks for which this machine has a route or an address, without the overlay and the default route.
+    """Return the IPv4 networks for which this machine has a route or an address.
+
+    The overlay and the default route are excluded.
 
     Blocks briefly: run it in a thread. Raises OverlayError.
     """
@@ -114,7 +119,7 @@ def _own_networks(names: Mapping[int, str], addresses: Mapping[int, set[str]]) -
 
 
 def _routed() -> Iterator[tuple[str, int]]:
-    """The subnet and link index of each route in the main table that is not the overlay's."""
+    """Yield the subnet and link index of each route in the main table that is not the overlay's."""
     for body in dump(PROTOCOL, _GET_ROUTE, ROUTE.pack(socket.AF_INET, 0, 0, 0, _MAIN_TABLE, 0, 0, 0, 0)):
         _, bits, _, _, table, protocol, _, kind, _ = ROUTE.unpack_from(body)
         fields = _fields(body[ROUTE.size :])
@@ -124,7 +129,7 @@ def _routed() -> Iterator[tuple[str, int]]:
 
 
 def _connected(addresses: Mapping[int, set[str]]) -> Iterator[tuple[str, int]]:
-    """The subnet and link index of each IPv4 address of the machine."""
+    """Yield the subnet and link index of each IPv4 address of the machine."""
     for link, of_link in addresses.items():
         for address in of_link:
             if ":" not in address and not address.startswith(_LOOPBACK):
@@ -162,7 +167,7 @@ def _vxlan(fields: Mapping[int, bytes], names: Mapping[int, str]) -> VxlanFacts:
 
 
 def _addresses() -> dict[int, set[str]]:
-    """The addresses by link index, without the link-local ones that the kernel assigns to every link."""
+    """Return the addresses by link index, without the link-local ones that the kernel assigns to every link."""
     by_link: dict[int, set[str]] = {}
     for body in dump(PROTOCOL, _GET_ADDRESS, ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
         _, bits, _, scope, index = ADDRESS.unpack_from(body)
@@ -192,7 +197,7 @@ def _routes(names: Mapping[int, str]) -> Iterator[Route]:
 
 
 def _neighbours(link: int) -> Iterator[tuple[str, str]]:
-    """The address and MAC of each static entry."""
+    """Yield the IP address and MAC of each static neighbour entry of the link."""
     for family in _FAMILIES:
         request = NEIGHBOUR.pack(family, 0, 0, 0, 0, 0) + _number(_NDA_LINK, link)
         for state, mac, address in _entries(request, family, link):
@@ -201,14 +206,14 @@ def _neighbours(link: int) -> Iterator[tuple[str, str]]:
 
 
 def _forwarding(link: int) -> Iterator[tuple[str, str]]:
-    """The MAC and address of each entry."""
+    """Yield the MAC and IP address of each forwarding database (FDB) entry of the link."""
     request = NEIGHBOUR.pack(BRIDGE_FAMILY, 0, link, 0, 0, 0)
     for _, mac, address in _entries(request, BRIDGE_FAMILY, link):
         yield mac, address
 
 
 def _entries(request: bytes, wanted: int, link: int) -> Iterator[tuple[int, str, str]]:
-    """The state, MAC and address of each entry."""
+    """Send a neighbour dump request, and yield the state, MAC and IP address of each entry of the link."""
     for body in dump(PROTOCOL, _GET_NEIGHBOUR, request):
         family, _, index, state, _, _ = NEIGHBOUR.unpack_from(body)
         fields = _fields(body[NEIGHBOUR.size :])

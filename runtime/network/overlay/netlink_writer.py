@@ -1,4 +1,4 @@
-"""Changes the kernel's links, addresses, routes, and neighbour and forwarding entries through pyroute2.
+"""Change the kernel's links, addresses, routes, and neighbour and forwarding entries through pyroute2.
 
 All functions block, so run them in a thread. They raise OverlayError, whose message names the change that failed.
 """
@@ -48,13 +48,14 @@ _GONE = (errno.ENOENT, errno.ENODEV, errno.ESRCH, errno.EADDRNOTAVAIL)
 
 
 def load() -> None:
-    """Imports the necessary part of pyroute2. Must precede every other import from it.
+    """Import the necessary part of pyroute2. This must be called before any other import from it.
 
-    The import is delayed until the first use, since most processes that import this module never need it. pyroute2's
-    own `__init__` would import all of its modules, which takes twice the time: a second of CPU at a daemon's start.
+    The import is delayed until first use, since most processes that import this module never need it. pyroute2's own
+    `__init__` is bypassed because it imports all its modules, which takes twice as long: a second of CPU at daemon
+    startup.
 
-    Some modules of pyroute2 import each other. Two threads that import different ones at the same time would fail,
-    hence the lock.
+    A lock is held because some modules of pyroute2 import each other, so two threads that imported different ones at
+    the same time would fail.
     """
     with _LOADING:
         if "pyroute2" not in sys.modules:
@@ -69,7 +70,7 @@ def load() -> None:
 
 @contextmanager
 def _netlink(action: str) -> Iterator[Any]:
-    """A connection to the kernel. `action` says in errors what was attempted."""
+    """Yield a netlink connection to the kernel. `action` describes the attempted operation in error messages."""
     load()
     from pyroute2.iproute.linux import IPRoute
     from pyroute2.netlink.exceptions import NetlinkError
@@ -84,7 +85,7 @@ def _netlink(action: str) -> Iterator[Any]:
 
 
 def apply(changes: Iterable[NetlinkChange]) -> None:
-    """Applies the changes in order. Adding what exists already, and deleting what does not exist, succeeds."""
+    """Apply the changes in order. Adding something that exists, or deleting something that does not, succeeds."""
     for change in changes:
         with _netlink(_description(change)) as kernel:
             _apply_idempotently(kernel, change)
@@ -184,7 +185,7 @@ def _route(kernel: Any, route: Route) -> dict[str, Any]:
 
 
 def add_wireguard(name: str) -> bool:
-    """Adds a WireGuard interface. Returns False if the kernel does not support WireGuard."""
+    """Add a WireGuard interface. Returns False if the kernel does not support WireGuard."""
     load()
     from pyroute2.netlink.exceptions import NetlinkError
 
@@ -200,10 +201,10 @@ def add_wireguard(name: str) -> bool:
 
 
 def reattach_containers(pids: Iterable[int]) -> int:
-    """Makes the veth links of containers ports of the bridge again, and returns their number. `pids` are the
-    containers' first processes.
+    """Reattach the veth links of containers to the bridge, and return how many were attached.
 
-    A link belongs to a container if its other end is in the container's network namespace; its name does not tell.
+    `pids` are the containers' main processes. A link belongs to a container if its other end is in the container's
+    network namespace; the link's name does not reveal that.
     """
     attached = 0
     with _netlink(f"connect containers to {BRIDGE}") as kernel:

@@ -1,7 +1,9 @@
-"""Recognizes those of the kernel's notifications that may announce the loss of a part of the overlay. Pure.
+"""Filter kernel netlink notifications down to those that may mean that part of the overlay network was deleted.
 
-A container's start causes a dozen notifications that do not concern the overlay, and reading the kernel's state takes a
-few milliseconds of CPU. So only losses count. Additions by other programs are found by the next regular check.
+Starting a container causes a dozen notifications that do not concern the overlay, and rereading the kernel's state
+takes a few milliseconds of CPU. So only deletions trigger a repair. Additions by other programs are found by the next
+periodic check. This module does no I/O.
+
 Message layouts: rtnetlink(7), linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
 """
 
@@ -38,12 +40,15 @@ _CHAIN_NAME, _CHAIN_OF_RULE = 3, 2
 
 
 def has_link_loss(datagram: bytes, name_of: Callable[[int], str | None]) -> bool:
-    """Whether an rtnetlink datagram announces a loss. `name_of` returns a link's name by its index, or None."""
+    """Return whether an rtnetlink datagram reports the loss of an overlay link, address, route or neighbour.
+
+    `name_of` maps a link index to the link's name, or to None.
+    """
     return any(_is_loss_of_link(kind, body, name_of) for kind, body in messages(datagram))
 
 
 def has_rule_loss(datagram: bytes) -> bool:
-    """Whether an nftables datagram announces a loss."""
+    """Return whether an nftables datagram reports a change that may have removed the overlay's iptables rules."""
     return any(_is_loss_of_rule(kind, body) for kind, body in messages(datagram))
 
 
@@ -72,6 +77,6 @@ def _is_loss_of_rule(kind: int, body: bytes) -> bool:
 
 
 def _text(data: bytes, wanted: int) -> str | None:
-    """The attribute of the type `wanted`."""
+    """Return the string attribute of type `wanted`, or None."""
     text = next((value for kind, value in attributes(data) if kind == wanted), None)
     return None if text is None else text.rstrip(b"\0").decode(errors="replace")

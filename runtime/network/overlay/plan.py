@@ -1,12 +1,13 @@
-"""Derives this node's part of the overlay from the State. Pure.
+"""Derive the desired configuration of this node's part of the overlay network from the cluster state.
 
-Each node has a subnet, and two addresses in it for itself, as in flannel: the gateway (.1) on the bridge of its
-containers, and the tunnel address (.0) on the tunnel's interface. An encrypted overlay uses a WireGuard tunnel between
-all nodes, regardless of their modes.
+Each node has a subnet, and two addresses in it for itself, as in flannel: the gateway (.1) on its containers' bridge,
+and the tunnel address (.0) on the tunnel interface. An encrypted overlay uses a WireGuard tunnel between all nodes,
+regardless of their modes.
 
-MAC addresses are derived from these IP addresses. So a node knows the MAC addresses of all other nodes' tunnel
-interfaces. And a bridge that was deleted returns with the same MAC, which its containers keep cached for up to a
-minute.
+MAC addresses are derived from these IP addresses. So every node knows the MAC addresses of all other nodes' tunnel
+interfaces. And a bridge that was deleted is recreated with the same MAC, which its containers cache for up to a minute.
+
+This module does no I/O.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ VXLAN_ID = 42
 VXLAN_PORT = 4789
 WIREGUARD = "hivemind-wg"
 WIREGUARD_PORT = 51842
-"""WireGuard's default, 51820, may be in use by a tunnel of the machine's own."""
+"""A non-default port, because WireGuard's default, 51820, may be in use by one of the machine's own tunnels."""
 KEEPALIVE_S = 25
 """Below the 30 s after which NAT routers commonly forget an idle UDP flow; wg(8) suggests the same."""
 DNS_PORT, ECHO_PORT = 53, 51843
@@ -68,8 +69,10 @@ class Peer(Struct, frozen=True):
 
     @property
     def next_hop6(self) -> str:
-        """The next hop of IPv6 routes to this node: a link-local address that is derived from the tunnel address. No
-        interface has it, but a static neighbour entry gives its MAC address."""
+        """The next hop of IPv6 routes to this node: a link-local address derived from its tunnel address.
+
+        No interface has this address, but a static neighbour entry supplies its MAC address.
+        """
         return str(ipaddress.IPv6Address(int(_LINK_LOCAL) + int(ipaddress.IPv4Address(self.tunnel_address))))
 
     @property
@@ -86,7 +89,7 @@ class Peer(Struct, frozen=True):
 
 
 class OverlayPlan(Struct, frozen=True, kw_only=True):
-    """The network configuration that this node should have for the overlay.
+    """The desired overlay network configuration of this node.
 
     Attributes:
         address: this node's address outside of the overlay.
@@ -120,7 +123,7 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
 
     @property
     def gateway6(self) -> str:
-        """Empty if the node has no IPv6."""
+        """The IPv6 gateway address, or "" if the node has no IPv6."""
         return gateway6(self.subnet6) if self.subnet6 else ""
 
     @property
@@ -169,7 +172,7 @@ def tunnel_address(subnet: str) -> str:
 
 
 def node_addresses(subnet: str) -> tuple[str, str]:
-    """The addresses in a subnet that belong to the node itself. Its packets may have either as their source."""
+    """Return the two addresses in a subnet that belong to the node itself. Its packets may come from either."""
     return gateway(subnet), tunnel_address(subnet)
 
 
@@ -179,7 +182,7 @@ def mac_of(address: str) -> str:
 
 
 def overlay_mtu(tunnel: str | None, address: str, underlay_mtu: int) -> int:
-    """The largest packet that fits, with the tunnel's headers, into a packet of the network below."""
+    """Return the largest packet size that, with the tunnel's headers, fits into one packet of the underlay network."""
     if tunnel is None:
         return underlay_mtu
     outer_bytes = _OUTER_BYTES[ipaddress.ip_address(address).version]
@@ -187,7 +190,7 @@ def overlay_mtu(tunnel: str | None, address: str, underlay_mtu: int) -> int:
 
 
 def plan(state: State, node_id: str) -> OverlayPlan | None:
-    """None if the node is not in the overlay, or has no subnet yet."""
+    """Return the node's overlay plan, or None if it is not in the overlay or has no subnet yet."""
     own = state.nodes.get(node_id)
     if own is None or own.subnet is None or own.facts.overlay is OverlayMode.OFF:
         return None
@@ -221,7 +224,7 @@ def plan(state: State, node_id: str) -> OverlayPlan | None:
 
 
 def excluding(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayPlan:
-    """The plan without the routes that would cut this machine off from its own networks.
+    """Return the plan without the routes that would cut this machine off from its own networks.
 
     Raises:
         OverlayError: this node's own subnet overlaps with one of them.
@@ -246,7 +249,7 @@ def excluding(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayP
 
 
 def behind_nat(plan: OverlayPlan, default_sources: Sequence[str]) -> OverlayPlan:
-    """The plan for a machine whose advertised address is on none of its interfaces.
+    """Adjust the plan for a machine whose advertised address is on none of its interfaces.
 
     Args:
         default_sources: the machine's addresses on its default routes.
@@ -261,12 +264,12 @@ def behind_nat(plan: OverlayPlan, default_sources: Sequence[str]) -> OverlayPlan
 
 
 def without_ipv6(plan: OverlayPlan) -> OverlayPlan:
-    """The plan for a machine that does not support IPv6."""
+    """Return the plan without IPv6, for a machine that does not support it."""
     return replace(plan, ranges6=(), subnet6="", peers=tuple(replace(peer, subnet6="") for peer in plan.peers))
 
 
 def _mismatch(own: Node, other: Node, encryption: Encryption) -> str | None:
-    """Why the two nodes cannot send packets to each other; None if they can."""
+    """Return why the two nodes cannot send packets to each other, or None if they can."""
     if encryption is Encryption.OFF:
         if other.facts.overlay is own.facts.overlay:
             return None

@@ -1,4 +1,4 @@
-"""Counts how many times in a row each probe was not answered. Pure."""
+"""Count consecutive unanswered probes for the overlay network's connectivity checks. Does no I/O."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ Key = TypeVar("Key")
 
 
 class ProbeTracker(Generic[Key]):
-    """Probes are sent in rounds, and identified by a key. An answer counts only until its round ends."""
+    """Counts consecutive misses for each probe key.
+
+    Probes are sent in rounds, and a response counts only if it arrives before its round ends.
+    """
 
     def __init__(self) -> None:
         self._pending: set[Key] = set()
         self._missed: dict[Key, int] = {}
 
     def end_round(self, is_relevant: Callable[[Key], bool]) -> None:
-        """Counts unanswered probes as missed, and drops the counts of keys that are no longer relevant."""
+        """Count the unanswered probes as missed, and drop the counts of keys that are no longer relevant."""
         for key in self._pending:
             self._missed[key] = self._missed.get(key, 0) + 1
         self._pending = set()
@@ -26,7 +29,7 @@ class ProbeTracker(Generic[Key]):
         self._pending = set(keys)
 
     def record_answer(self, key: Key) -> bool:
-        """Resets the count of `key`. Returns False if the answer is late or was not expected."""
+        """Record a response and reset the count of `key`. Returns False if the response is late or unexpected."""
         if key not in self._pending:
             return False
         self.reset(key)
@@ -37,5 +40,5 @@ class ProbeTracker(Generic[Key]):
         self._missed.pop(key, None)
 
     def missed(self, key: Key) -> int:
-        """How many times in a row `key` was not answered."""
+        """Return how many consecutive probes for `key` got no response."""
         return self._missed.get(key, 0)

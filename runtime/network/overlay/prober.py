@@ -1,8 +1,8 @@
-"""Sends probes to other nodes and answers theirs, on three paths.
+"""Probe the overlay network's connectivity to other nodes, and respond to their probes, on three paths.
 
-- Through the overlay: a node that does not answer is a reason for the status "degraded".
-- On the direct path: a node that answers may be sent containers' packets without the tunnel.
-- From within a container's network namespace: finds firewalls that drop containers' packets only.
+- Through the overlay: a node that does not respond makes the overlay's status "degraded".
+- On the direct path: a node that responds may be sent containers' packets without the tunnel.
+- From within a container's network namespace: this finds firewalls that drop only containers' packets.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class LocalOverlay(container_probes.LocalOverlay, Protocol):
 
     @property
     def mtu(self) -> int | None:
-        """The largest packet that the tunnel sends in one piece; None before it is known."""
+        """The largest packet that the tunnel sends without fragmenting; None until it is known."""
         ...
 
     @property
@@ -42,11 +42,11 @@ class LocalOverlay(container_probes.LocalOverlay, Protocol):
         ...
 
     def reconcile_soon(self) -> None:
-        """Must be called when the result of `problems` or `directly_reachable` changes."""
+        """Request a reconciliation. Call this when the result of `problems` or `directly_reachable` changes."""
         ...
 
     async def next_report(self) -> None:
-        """Returns when the other properties may have changed."""
+        """Wait until the other properties may have changed."""
         ...
 
 
@@ -58,9 +58,9 @@ class Prober:
     """Probes the other nodes through the overlay.
 
     Args:
-        should_answer: whether a node, given by its id, is up.
-        containers_of: the addresses of a node's containers that every other container may reach.
-        ping: returns when a node's daemon has answered outside of the overlay, and raises PeerError.
+        should_answer: returns whether the node with this id is up.
+        containers_of: returns the addresses of a node's containers that every other container may reach.
+        ping: pings a node's daemon outside the overlay, and returns once it responds. Raises PeerError.
     """
 
     def __init__(
@@ -84,15 +84,15 @@ class Prober:
         return (*self._tunnel_problems, *self._container_problems)
 
     def directly_reachable(self) -> frozenset[str]:
-        """The ids of the nodes that can be reached without the tunnel."""
+        """Return the ids of the nodes that can be reached without the tunnel."""
         return self._direct_probes.reachable
 
     def assume_reachable(self, node_ids: Iterable[str]) -> None:
-        """Starts with the nodes that had direct routes before this daemon started."""
+        """Mark the nodes that had direct routes before this daemon started as initially reachable."""
         self._direct_probes.assume_reachable(node_ids)
 
     async def run(self, overlay: LocalOverlay) -> None:
-        """Runs until cancelled."""
+        """Send probes and respond to probes until cancelled."""
         while True:
             if overlay.plan is None or overlay.mtu is None:
                 await overlay.next_report()
@@ -110,7 +110,7 @@ class Prober:
     async def _run(
         self, overlay: LocalOverlay, through_tunnel: EchoSocket[Probe], direct: EchoSocket[str], gateway: str
     ) -> None:
-        """Runs until this node's gateway address changes."""
+        """Run all probe tasks until this node's gateway address changes."""
 
         def ranges() -> Sequence[str]:
             return () if overlay.plan is None else overlay.plan.ranges
@@ -141,7 +141,10 @@ class Prober:
             await trio.sleep(self._period_s)
 
     async def _excuse_slow_daemons(self, plan: OverlayPlan) -> None:
-        """Daemons answer the probes. So a missed one says nothing of the tunnel while either daemon is slow."""
+        """Discard missed probes for nodes that also fail to respond promptly to a ping outside the overlay.
+
+        Probes are handled by the daemons, so a miss says nothing about the tunnel while either daemon is slow.
+        """
         for node_id in self._tunnel_probes.list_silent(plan):
             with trio.move_on_after(self._period_s / 3), suppress(PeerError):
                 await self._ping(node_id)
@@ -177,7 +180,7 @@ class Prober:
         await container_probes.run(overlay, self._remote_containers, set_problems, self._period_s)
 
     def _remote_containers(self, plan: OverlayPlan) -> Sequence[RemoteContainer]:
-        """Containers of nodes that answer through the overlay. The problem with other nodes is already reported."""
+        """Return the containers on nodes that respond through the overlay. Other nodes are already reported."""
         return [
             RemoteContainer(peer.node_id, address)
             for peer in self._tunnel_probes.answering(plan, self._should_answer)

@@ -1,4 +1,4 @@
-"""Chooses address ranges for the overlay that do not collide with the machine's own networks. Pure.
+"""Choose address ranges for the overlay network that do not collide with the machine's own networks.
 
 A range that contains such a network (a LAN, a VPN, a Docker network) would cut the machine off from it, and is
 rejected. A network that is wider than the range, such as a VPN's route for 10.0.0.0/8, may have no hosts there. It is
@@ -32,7 +32,7 @@ class OwnNetwork(Struct, frozen=True, order=True):
 
 
 def choose(own: Sequence[OwnNetwork], overlay_range: str | None, service_range: str | None) -> tuple[str, str]:
-    """The ranges of containers and services for a new cluster. Those that are not None are returned unchanged.
+    """Return the container and service address ranges for a new cluster, choosing any that is None.
 
     Raises:
         OverlayError: a given range contains a network of this machine, or no range is free.
@@ -47,18 +47,22 @@ def choose(own: Sequence[OwnNetwork], overlay_range: str | None, service_range: 
 
 
 def within(own: Iterable[OwnNetwork], ranges: Sequence[str]) -> tuple[OwnNetwork, ...]:
-    """The machine's networks that lie within one of `ranges`."""
+    """Return the machine's networks that lie within any of `ranges`."""
     return tuple(sorted(each for each in own if any(_is_within(each.subnet, range_) for range_ in ranges)))
 
 
 @lru_cache(_CACHED_PAIRS)
 def _is_within(subnet: str, range_: str) -> bool:
-    """Every change of the packet rules asks this again, and parsing would be half of the compiler's work."""
+    """Return whether `subnet` lies within `range_`.
+
+    This is cached because every update of the packet rules asks again, and parsing would be half of the compiler's
+    work.
+    """
     return IPv4Network(subnet).subnet_of(IPv4Network(range_))
 
 
 def overlaps(subnet: str, own: Iterable[OwnNetwork]) -> OwnNetwork | None:
-    """The first of the machine's networks that shares addresses with `subnet`."""
+    """Return the first of the machine's networks that overlaps `subnet`, or None."""
     return next((each for each in own if IPv4Network(each.subnet).overlaps(IPv4Network(subnet))), None)
 
 

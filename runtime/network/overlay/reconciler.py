@@ -1,4 +1,4 @@
-"""Computes the changes that lead from the kernel's state to the plan. Pure.
+"""Compute the changes that bring the kernel's network state in line with the overlay plan. Does no I/O.
 
 Some changes depend on the result of others; for example, a new interface must be up before it can have routes. So the
 driver applies changes and reads the state again until no more changes are due.
@@ -18,12 +18,12 @@ from runtime.network.overlay.plan import BRIDGE, IPV6_MTU, OverlayPlan, Peer, ov
 
 
 def find_link(links: Mapping[str, Link], address: str) -> Link | None:
-    """The link that has `address`, if there is one."""
+    """Return the link that has `address`, or None."""
     return next((link for link in links.values() if address in (own.partition("/")[0] for own in link.addresses)), None)
 
 
 def underlay_link(links: Mapping[str, Link], address: str) -> Link:
-    """The link that has `address`. Raises OverlayError."""
+    """Return the underlay link, which is the link that has `address`. Raises OverlayError."""
     link = find_link(links, address)
     if link is None:
         raise OverlayError(f"no interface of this machine has the advertised address {address}")
@@ -31,17 +31,20 @@ def underlay_link(links: Mapping[str, Link], address: str) -> Link:
 
 
 def unfragmented_mtu(plan: OverlayPlan, links: Mapping[str, Link]) -> int:
-    """The largest packet that the tunnel sends in one piece. Raises OverlayError."""
+    """Return the largest packet size that the tunnel sends without fragmenting. Raises OverlayError."""
     return overlay_mtu(plan.tunnel, plan.local_address, underlay_link(links, plan.local_address).mtu)
 
 
 def planned_mtu(plan: OverlayPlan, links: Mapping[str, Link]) -> int:
-    """The MTU of the overlay's links. IPv6 has a minimum, for which the tunnel may fragment. Raises OverlayError."""
+    """Return the MTU for the overlay's links. Raises OverlayError.
+
+    IPv6 requires a minimum MTU, which may force the tunnel to fragment.
+    """
     return max(unfragmented_mtu(plan, links), IPV6_MTU if plan.subnet6 else 0)
 
 
 def changes(plan: OverlayPlan, actual: KernelState) -> list[AnyChange]:
-    """The changes to make now; empty if the kernel's state is as planned. Raises OverlayError.
+    """Return the changes to make now, or an empty list if the kernel matches the plan. Raises OverlayError.
 
     Routes and tunnels that are no longer used are removed first, so that this happens even if a later change fails.
     """
@@ -55,13 +58,13 @@ def changes(plan: OverlayPlan, actual: KernelState) -> list[AnyChange]:
 
 
 def adjacent(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
-    """The peers on the same network as this node, without a router or NAT in between. Raises OverlayError."""
+    """Return the peers on the same network as this node, with no router or NAT in between. Raises OverlayError."""
     own = [ipaddress.ip_interface(text).network for text in underlay_link(actual.links, plan.local_address).addresses]
     return tuple(peer for peer in plan.peers if _is_in(own, peer.address))
 
 
 def _is_in(networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network], address: str) -> bool:
-    """False if `address` is a host name: nodes may advertise one instead of an address."""
+    """Return whether `address` is in any of `networks`. False for a host name, which a node may advertise instead."""
     try:
         return any(ipaddress.ip_address(address) in network for network in networks)
     except ValueError:
@@ -69,7 +72,7 @@ def _is_in(networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network], ad
 
 
 def unroutable(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
-    """The peers that this node cannot reach in the mode host-gw, which has no tunnel. Raises OverlayError."""
+    """Return the peers that this node cannot reach in host-gw mode, which has no tunnel. Raises OverlayError."""
     if plan.tunnel is not None or plan.mode is not OverlayMode.HOST_GW:
         return ()
     reachable = adjacent(plan, actual)
@@ -77,14 +80,16 @@ def unroutable(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
 
 
 def directly_routed(plan: OverlayPlan, actual: KernelState) -> frozenset[str]:
-    """The ids of the nodes to whose containers the kernel has a direct route now. Raises OverlayError."""
+    """Return the ids of the nodes whose containers currently have a direct route. Raises OverlayError."""
     underlay = underlay_link(actual.links, plan.local_address)
     return frozenset(peer.node_id for peer in plan.peers if _direct(peer, peer.subnet, underlay) in actual.routes)
 
 
 def removal(actual: KernelState) -> list[AnyChange]:
-    """Removes all routes and tunnels of the overlay. The bridge belongs to the engine's network, and is removed with
-    it."""
+    """Return the changes that remove all routes and tunnels of the overlay.
+
+    The bridge belongs to the engine's network, and is removed with that network.
+    """
     deletions: list[AnyChange] = [DeleteRoute(route) for route in sorted(actual.routes)]
     return [*deletions, *(DeleteLink(name) for name in tunnels.TUNNELS if name in actual.links)]
 
@@ -119,8 +124,11 @@ def _route_changes(plan: OverlayPlan, actual: KernelState, underlay: Link) -> It
 
 
 def _direct_routes(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Iterator[Route]:
-    """Routes that bypass the tunnel: to the tunnel address of each adjacent node, for direct probes, and to the
-    containers of those that answered them."""
+    """Yield the routes that bypass the tunnel.
+
+    There is a route to each adjacent node's tunnel address, for direct probes, and a route to the containers of each
+    node that responded to those probes.
+    """
     if plan.direct_nodes is None:
         return
     for peer in adjacent(plan, actual):

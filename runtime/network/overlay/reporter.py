@@ -1,4 +1,4 @@
-"""Reports this node's overlay status to the cluster whenever it changes."""
+"""Report this node's overlay status to the cluster whenever it changes."""
 
 from __future__ import annotations
 

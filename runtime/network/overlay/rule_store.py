@@ -1,4 +1,4 @@
-"""Stores the engine's iptables rules on disk, so that the daemon can restore rules that were lost while it was down.
+"""Store the engine's iptables rules on disk, so that the daemon can restore rules that were lost while it was down.
 
 Without a stored copy, missing rules mean nothing: Docker can be configured to create none. The copy is valid until the
 machine restarts.
@@ -24,7 +24,7 @@ FILE = "engine-rules.msgpack"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 KnownRules = Mapping[bool, Mapping[str, TableRules]]
-"""By IP version (True: IPv6) and table."""
+"""The engine's iptables rules, by IP version (True means IPv6) and then by table."""
 
 
 class RuleStore(Protocol):
@@ -70,7 +70,7 @@ class FileRuleStore:
 
 
 def forget(folder: Path) -> None:
-    """Deletes the stored rules, when the node leaves the cluster."""
+    """Delete the stored rules. Call this when the node leaves the cluster."""
     (folder / FILE).unlink(missing_ok=True)
 
 

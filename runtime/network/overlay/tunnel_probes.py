@@ -1,8 +1,8 @@
-"""Finds the nodes that cannot be reached through the overlay, by sending probes to a few of them. Pure.
+"""Detect nodes that cannot be reached through the overlay's tunnel, by probing a few of them. Does no I/O.
 
-Gossip and the peer channel do not use the tunnel, so a firewall that blocks the tunnel's port does not affect them.
-Each node probes those that follow it in the order of their subnets, so that each is probed by equally many. A probe
-consists of a short packet and one of the maximum length, because some paths drop long packets only.
+Gossip and the peer channel do not use the tunnel, so they would not notice a firewall that blocks the tunnel's port.
+Each node probes the nodes that follow it in subnet order, so that every node is probed by equally many others. A probe
+consists of a short packet and a maximum-size packet, because some paths drop only long packets.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from runtime.network.overlay.probe_tracker import ProbeTracker
 
 PROBED_NODES = 3
 MAX_MISSES = 3
-"""Unanswered probes in a row until a node is reported as unreachable: single packets may be lost."""
+"""The number of consecutive unanswered probes after which a node is reported as unreachable. Single packets may be
+lost.
+"""
 
 
 class Length(enum.Enum):
@@ -29,13 +31,16 @@ Probe = tuple[str, Length]
 
 
 class TunnelProbes:
-    """`should_answer` says whether a node is up; other nodes are not probed."""
+    """Chooses which nodes to probe through the tunnel, and tracks their missed probes.
+
+    The methods' `should_answer` argument returns whether a node is up; other nodes are not probed.
+    """
 
     def __init__(self) -> None:
         self._tracker: ProbeTracker[Probe] = ProbeTracker()
 
     def next_round(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
-        """The nodes to probe now. Unanswered probes of the previous round count as missed."""
+        """Start a round and return the nodes to probe. Unanswered probes of the previous round count as missed."""
         peers = probed_peers(plan, should_answer)
         names = {peer.node_id for peer in peers}
         self._tracker.end_round(lambda probe: probe[0] in names)
@@ -43,7 +48,7 @@ class TunnelProbes:
         return peers
 
     def answering(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
-        """The probed nodes that answered their last short probe."""
+        """Return the probed nodes that responded to their last short probe."""
         return [
             peer for peer in probed_peers(plan, should_answer) if not self._tracker.missed((peer.node_id, Length.SHORT))
         ]
@@ -57,12 +62,12 @@ class TunnelProbes:
         self._tracker.record_answer(probe)
 
     def reset(self, node_id: str) -> None:
-        """Forgets missed probes, because packets to the node take another path from now on."""
+        """Clear a node's missed probes, for example because packets to it take another path from now on."""
         for length in Length:
             self._tracker.reset((node_id, length))
 
     def problems(self, plan: OverlayPlan, full_bytes: int) -> tuple[str, ...]:
-        """Messages for users. `full_bytes` is the length of the long packets."""
+        """Return user-facing messages about unreachable nodes. `full_bytes` is the size of the long probes."""
         problems = []
         for peer in plan.peers:
             if self._tracker.missed((peer.node_id, Length.SHORT)) >= MAX_MISSES:
@@ -76,7 +81,7 @@ class TunnelProbes:
 
 
 def probed_peers(plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
-    """The nodes that this node probes."""
+    """Return the nodes that this node probes: the next `PROBED_NODES` live nodes in subnet order."""
     own = ipaddress.IPv4Network(plan.subnet)
 
     def order(peer: Peer) -> tuple[bool, ipaddress.IPv4Network]:

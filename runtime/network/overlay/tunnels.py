@@ -1,4 +1,4 @@
-"""Computes the changes that set up the VXLAN or WireGuard interface, and the entries for its peers. Pure.
+"""Compute the changes that set up the overlay's VXLAN or WireGuard interface and its peers. Does no I/O.
 
 Both tunnels consist of an interface with this node's tunnel address, and a route to each peer's subnet. Some properties
 of an interface cannot be changed once it exists; if one of them is wrong, the interface is deleted and added again.
@@ -38,14 +38,14 @@ TUNNELS = (VXLAN, WIREGUARD)
 
 
 def removals(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
-    """Deletes tunnels that the plan does not use."""
+    """Yield the changes that delete tunnels that the plan does not use."""
     for name in TUNNELS:
         if name in actual.links and name != plan.tunnel:
             yield DeleteLink(name)
 
 
 def changes(plan: OverlayPlan, actual: KernelState, underlay: Link, mtu: int) -> Iterator[AnyChange]:
-    """Sets up the plan's tunnel, if it has one."""
+    """Yield the changes that set up the plan's tunnel, if it has one."""
     name = plan.tunnel
     if name is None:
         return
@@ -65,7 +65,7 @@ def changes(plan: OverlayPlan, actual: KernelState, underlay: Link, mtu: int) ->
 
 
 def usable(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Link | None:
-    """The plan's tunnel, if it exists with the right unchangeable properties."""
+    """Return the plan's tunnel link if it exists and its immutable properties are right, otherwise None."""
     if plan.tunnel is None:
         return None
     link = actual.links.get(plan.tunnel)
@@ -78,33 +78,37 @@ def usable(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Link | Non
 
 
 def _bound_link(plan: OverlayPlan, underlay: Link) -> str | None:
-    """The link to which the VXLAN interface is tied. None if it must fragment: the kernel limits the MTU of a tied
-    interface to what fits into that link."""
+    """Return the underlay link to bind the VXLAN interface to, or None if the tunnel must fragment.
+
+    The kernel limits the MTU of a bound interface to what fits into its underlay link.
+    """
     must_fragment = plan.subnet6 and overlay_mtu(VXLAN, plan.local_address, underlay.mtu) < IPV6_MTU
     return None if must_fragment else underlay.name
 
 
 def routes(plan: OverlayPlan, link: Link, bridge: Link | None) -> set[Route]:
-    """The routes through the tunnel `link`."""
+    """Return the routes through the tunnel `link`."""
     if plan.tunnel == WIREGUARD:
         return {Route(subnet, "", link.name, False) for peer in plan.peers for subnet in peer.subnets}
     routes6 = {Route(peer.subnet6, peer.next_hop6, link.name, False) for peer in plan.peers if peer.subnet6}
-    # Answers to the tunnel address may take the direct path, which other nodes keep for probes even where it drops all
-    # packets. So the node sends from its gateway address, as soon as the kernel has that.
+    # Replies to the tunnel address may take the direct path, which other nodes keep for probes even where it drops all
+    # packets. So the node sends from its gateway address, as soon as the kernel has that address.
     has_gateway = bridge is not None and bridge.up and plan.bridge_addresses[0] in bridge.addresses
     source = plan.gateway if has_gateway else ""
     return {Route(peer.subnet, peer.tunnel_address, link.name, True, source) for peer in plan.peers} | routes6
 
 
 def rejecting_routes(plan: OverlayPlan) -> set[Route]:
-    """Make the kernel reject packets of an encrypted overlay for which there is no tunnel: the machine's default route
-    would send them unencrypted."""
+    """Return the routes that reject an encrypted overlay's packets when there is no tunnel route for them.
+
+    Otherwise the machine's default route would send those packets unencrypted.
+    """
     ranges = (*plan.ranges, *plan.ranges6) if plan.tunnel == WIREGUARD else ()
     return {Route(range_, "", "", False) for range_ in ranges}
 
 
 def link_settings(actual: KernelState, name: str, mtu: int, *addresses: str) -> Iterator[AnyChange]:
-    """Brings a link up with this MTU and these addresses."""
+    """Yield the changes that bring a link up with this MTU and these addresses."""
     link = actual.links.get(name)
     for address in addresses:
         if link is None or address not in link.addresses:
@@ -129,8 +133,11 @@ def _bracketed(address: str) -> str:
 
 
 def _vxlan_entries(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
-    """Neighbour entries map the peers' tunnel addresses to their MACs, forwarding entries the MACs to the peers' real
-    addresses."""
+    """Yield the changes to the VXLAN interface's neighbour and forwarding entries.
+
+    Neighbour entries map the peers' tunnel addresses to their MACs. Forwarding entries map those MACs to the peers'
+    real addresses.
+    """
     neighbours = {(peer.tunnel_address, peer.mac) for peer in plan.peers}
     neighbours |= {(peer.next_hop6, peer.mac) for peer in plan.peers if peer.subnet6}
     forwarding = {(peer.mac, peer.address) for peer in plan.peers}

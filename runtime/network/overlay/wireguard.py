@@ -1,4 +1,4 @@
-"""Creates the WireGuard interface and configures it with the program `wg`.
+"""Create the overlay's WireGuard interface and configure it with the program `wg`.
 
 If the kernel does not support WireGuard, the program wireguard-go provides the interface. The private key is passed to
 `wg` through its standard input, where other users cannot read it.
@@ -31,7 +31,7 @@ _SESSION_S = 180
 
 
 async def capability() -> Capability:
-    """Whether this machine supports WireGuard. Temporarily adds an interface to find out whether the kernel does."""
+    """Detect whether this machine supports WireGuard. Temporarily adds an interface to test the kernel."""
     return await trio.to_thread.run_sync(_capability)
 
 
@@ -59,7 +59,7 @@ def _is_in_kernel() -> bool:
 
 
 async def add(change: AddWireguard) -> None:
-    """Adds the interface. Raises OverlayError."""
+    """Add the WireGuard interface. Raises OverlayError."""
     supported = await capability()
     if not supported.available:
         raise OverlayError(f"the overlay is encrypted, which this node does not support: {supported.detail}")
@@ -68,8 +68,10 @@ async def add(change: AddWireguard) -> None:
 
 
 async def _start_userspace(name: str) -> None:
-    """Starts a background process that provides the interface. It keeps running when this daemon ends, and ends when
-    the interface is deleted."""
+    """Start wireguard-go in the background to provide the interface.
+
+    It keeps running when this daemon exits, and exits when the interface is deleted.
+    """
     with tempfile.TemporaryFile() as output:
         done = await trio.run_process(
             [_USERSPACE, name],
@@ -86,13 +88,15 @@ async def _start_userspace(name: str) -> None:
 
 
 async def configure(change: ConfigureWireguard, key: TunnelKey) -> None:
-    """Configures the interface without interrupting sessions with peers that stay. Raises OverlayError."""
+    """Configure the interface without interrupting the sessions of remaining peers. Raises OverlayError."""
     await _wg(["syncconf", change.link, "/dev/stdin"], configuration(change, key))
 
 
 async def read(name: str, configured: Mapping[str, str]) -> WireguardFacts | None:
-    """The interface's configuration, as by `parsed`; None if it does not exist or has another type. Raises OverlayError
-    without `wg`."""
+    """Read the interface's configuration (see `parsed`), or return None if it is missing or not WireGuard.
+
+    Raises OverlayError if `wg` is not available.
+    """
     try:
         return parsed(await _wg(["show", name, "dump"]), configured, time.time())
     except commands.CommandFailed:
@@ -100,7 +104,7 @@ async def read(name: str, configured: Mapping[str, str]) -> WireguardFacts | Non
 
 
 def configuration(change: ConfigureWireguard, key: TunnelKey) -> str:
-    """The input of `wg syncconf`."""
+    """Render the configuration that `wg syncconf` reads."""
     lines = ["[Interface]", f"PrivateKey = {key.private}", f"ListenPort = {change.port}"]
     for peer in change.peers:
         lines += ["[Peer]", f"PublicKey = {peer.public_key}", f"Endpoint = {peer.endpoint}"]
@@ -109,11 +113,11 @@ def configuration(change: ConfigureWireguard, key: TunnelKey) -> str:
 
 
 def parsed(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardFacts:
-    """Parses the output of `wg show … dump`: a line for the interface, then one per peer, in columns.
+    """Parse the output of `wg show … dump`: a line for the interface, and then one per peer, in columns.
 
-    WireGuard replaces a peer's endpoint by the source of its packets, whose port NAT may have changed. That is no
-    damage to repair, so a peer with a valid session is returned with its endpoint in `configured`, by public key.
-    `now_s` is the Unix time.
+    WireGuard replaces a peer's endpoint with the source of its packets, whose port NAT may have changed. That needs no
+    repair, so a peer with a valid session is returned with its endpoint from `configured`, which is keyed by public
+    key. `now_s` is the Unix time.
     """
     first, *rest = dump.splitlines()
     _, public_key, port, _ = first.split("\t")
@@ -128,5 +132,5 @@ def parsed(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardF
 
 
 async def _wg(arguments: Sequence[str], stdin: str = "") -> str:
-    """Raises the errors of `commands.run`."""
+    """Run `wg` and return its output. Raises the errors of `commands.run`."""
     return await commands.run([_TOOL, *arguments], stdin, name=f"{_TOOL} {arguments[0]}")

@@ -1,4 +1,7 @@
-"""The command lines that make and load dumps in a container. The scripts of the presets are in `presets/`."""
+"""Builds the command lines that create and load database dumps inside a container.
+
+A preset is a built-in script for a type of database. The scripts are in `presets/`.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,16 @@ from consensus.model.backup import Dump
 from consensus.model.workload import WorkloadSpec
 
 _OWN = 'if command -v bash >/dev/null; then exec bash -e -o pipefail -c "$1"; fi; exec sh -e -c "$1"'
-"""Runs a user's command. Without `pipefail`, which not every sh has, a pipeline hides the failure of its first part."""
+"""Runs a user's command, with `pipefail` if bash is available. Without it, a pipeline hides a failure in its first
+command.
+"""
 _UNTIL_READ = '"$@" </dev/null || exit; printf %s "$0"; read -r line'
-"""Prints a mark after the output, and stays until the mark was read.
+"""Prints an end marker after the output, and waits until the reader acknowledges it.
 
-Docker drops the output that is still unread 2 s after a command's end, and reports success all the same.
+Docker drops output that is still unread 2 s after a command exits, yet still reports success.
 """
 _OF_LENGTH = 'head -c "$0" | "$@"'
-"""Ends the input by its length: a connection to an engine with TLS cannot be closed in one direction."""
+"""Limits the input to a known length, because a TLS connection to an engine cannot be half-closed to signal EOF."""
 _VARIABLE = re.compile(r"\$[{(]?([A-Za-z_][A-Za-z0-9_]*)(?:[})]|:?\?[^}]*\})?")
 _FILE = re.compile(r"""--requirepass\s+"?\$\((?:cat\s|<)\s*["']?(/[^\s"')]+)""")
 
@@ -31,7 +36,7 @@ def build_dump_command(dump: Dump, mark: str) -> list[str]:
 
 
 def build_restore_command(dump: Dump, size_bytes: int) -> list[str]:
-    """Return a command that loads a dump of this size from its input."""
+    """Return a command that loads a dump of `size_bytes` bytes from its standard input."""
     return ["sh", "-c", _OF_LENGTH, str(size_bytes), *_build_script(dump, "restore")]
 
 
@@ -42,7 +47,7 @@ def _build_script(dump: Dump, action: Literal["dump", "restore"]) -> list[str]:
 
 
 def build_preset_command(preset: str, action: str) -> list[str]:
-    """Return a command that calls a function of a preset: see `presets/common.sh`."""
+    """Return a command that calls the shell function `action` of a preset; see `presets/common.sh`."""
     return ["sh", "-c", "\n".join([read_preset("common"), read_preset(preset), action])]
 
 
@@ -51,10 +56,10 @@ def read_preset(name: str) -> str:
 
 
 def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
-    """Return the variables that a preset needs beside the container's own.
+    """Return the environment variables that a preset needs in addition to the container's own.
 
-    The image of Redis has no variables, and the server overwrites its command line. So only the spec tells its port,
-    its password and its file of settings.
+    Only Redis needs any. Its image is not configured through variables, and the server overwrites its command line, so
+    its port, password and configuration file must be read from the spec.
     """
     if preset != "redis":
         return {}
@@ -75,12 +80,12 @@ def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
 
 
 def _split_scripts(command: Sequence[str]) -> list[str]:
-    """Return the words of `command`, with those of the scripts of ``sh -c`` and of options such as ``--port 80``."""
+    """Split `command` into words, also splitting ``sh -c`` scripts and combined options such as ``--port 80``."""
     words: list[str] = []
     for before, word in zip(["", *command], command, strict=False):
         parts = [word]
         if re.fullmatch(r"-[a-z]*c", before) or (word.startswith("--") and before != "--requirepass"):
-            # The server's own shell fails at unbalanced quotes, too.
+            # The server's own shell would fail on unbalanced quotes too.
             with suppress(ValueError):
                 parts = shlex.split(word)
         words += parts

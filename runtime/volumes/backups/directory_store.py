@@ -20,18 +20,21 @@ from runtime.volumes.results import StoredBackup
 _UNFINISHED = ".unfinished"
 _PIECE_BYTES = 256 * 1024
 _UNREADABLE = frozenset({"EIO", "EBADMSG", "EUCLEAN", "EILSEQ", "ENODATA", "EACCES", "EPERM", "EISDIR"})
-"""The errors of bad sectors, failed checksums and a file's permissions. Not every system defines all of them."""
+"""Errors caused by bad sectors, failed checksums or file permissions. Not every system defines all of them."""
 
 
 class DirectoryStore:
-    """A BackupStore below `root`, which must exist, so that nothing is written while its disk is not mounted."""
+    """A BackupStore in a directory under `root`.
+
+    `root` must already exist, so that nothing is written while its disk is not mounted.
+    """
 
     def __init__(self, root: str, schedule: str) -> None:
         self._root = Path(root)
         self._folder = self._root / schedule
 
     def open_folder(self, path: str) -> DirectoryStore:
-        """Return the store of a folder below this one, which must exist."""
+        """Return the store for a subfolder. This store's own folder must exist."""
         return DirectoryStore(str(self._folder), path)
 
     async def stored(self) -> list[StoredBackup]:
@@ -50,7 +53,7 @@ class DirectoryStore:
             ]
 
     async def list_nested(self) -> list[StoredBackup]:
-        """Return the objects in the folders below this one, by their relative paths."""
+        """List the objects in the direct subfolders, named by their relative paths."""
 
         def list_all() -> list[StoredBackup]:
             return [
@@ -94,7 +97,7 @@ class DirectoryStore:
                 left_over.unlink(missing_ok=True)
 
     async def clear_nested(self) -> None:
-        """Remove the remains of all interrupted writes in the folders below this one, at any depth."""
+        """Delete the leftovers of interrupted writes in all subfolders, at any depth."""
 
         def clear_all() -> None:
             for folder, _, names in os.walk(self._folder):
@@ -138,7 +141,7 @@ class DirectoryStore:
             for name in names:
                 await trio.Path(self._folder / name).unlink(missing_ok=True)
             if names and await trio.Path(self._folder).is_dir():
-                # A power cut must not bring back a manifest whose data is deleted next.
+                # A power failure must not bring back a manifest whose data is deleted next.
                 await trio.to_thread.run_sync(durable.sync_directory, self._folder)
 
     @asynccontextmanager
@@ -150,7 +153,7 @@ class DirectoryStore:
                 yield pieces
 
     async def read_range(self, name: str, start: int, size: int) -> bytes:
-        """Return `size` bytes from `start` on, or fewer at the end of the object. Raises ObjectMissing."""
+        """Return `size` bytes from offset `start`, or fewer at the end of the object. Raises ObjectMissing."""
 
         def read() -> bytes:
             with (self._folder / name).open("rb") as file:

@@ -1,4 +1,7 @@
-"""Finds out what a dump has, so that a restore which cannot succeed is refused before it drops anything. It blocks."""
+"""Inspects a MySQL dump, so that a restore that cannot succeed is rejected before it drops any data.
+
+The functions block.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +12,16 @@ _LINE = re.compile(rb"\n((?:CREATE |/\*!5)[^\n]*)")
 _DATABASE = re.compile(rb"CREATE DATABASE (?:/\*.*?\*/ )?(`(?:[^`]|``)+`)")
 _DEFINER = re.compile(rb"DEFINER=`((?:[^`]|``)*)`(?:@`(?:[^`]|``)*`)?(?:\*/)?(?: /\*!\d+)? ?(\w*)")
 _LINE_BYTES = 4096
-"""The beginning of a line that is looked at. Lines with rows have up to a gigabyte."""
+"""Only this many leading bytes of a line are inspected. Lines with rows can be up to a gigabyte long."""
 _MOST_NAMES = 1000
-"""A variable holds 128 KiB."""
+"""The names are passed in an environment variable, which is limited to 128 KiB."""
 
 
 def survey_mysql(output: Iterable[bytes]) -> tuple[int, dict[str, str]]:
-    """Read the output of mysqldump, and return its size in bytes, and the variables for the preset.
+    """Scan the output of mysqldump, and return its size in bytes and environment variables for the restore script.
 
-    They have the quoted names of the databases, the users who own triggers, views and routines, one in each line, and
-    whether there are triggers or functions.
+    The variables hold the quoted database names and the users who own triggers, views and routines, one per line.
+    Another says whether the dump has triggers or functions.
     """
     databases, definers, has_programs = set[bytes](), set[bytes](), False
     size_bytes, rest = 0, b"\n"

@@ -1,7 +1,7 @@
-"""The stored form of a dump: the command's output, compressed, after a mark that `zstd -d` and `gunzip` skip.
+"""The storage format of database dumps: a marker, followed by the dump command's compressed output.
 
-The mark tells dumps from archives of volumes whatever their names, also if a command prints a tar archive. The
-functions block, so call them in a worker thread.
+`zstd -d` and `gunzip` skip the marker. It distinguishes dumps from volume archives regardless of their names, even if
+the command prints a tar archive. The functions block, so call them in a worker thread.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from runtime.volumes.results import Compression
 
 
 class DumpPacker:
-    """Turns a command's output into a stored dump, piece by piece."""
+    """Converts a command's output into a stored dump, chunk by chunk."""
 
     def __init__(self, compression: Compression) -> None:
         self._packed = io.BytesIO()
@@ -31,7 +31,7 @@ class DumpPacker:
         self._compressor = open_compressor(self._packed, compression)
 
     def pack(self, output: bytes, *, is_last: bool) -> bytes:
-        """Add output, and return the bytes that are ready, which may be none."""
+        """Compress a chunk of output, and return any bytes that are ready."""
         self._compressor.write(output)
         if is_last:
             self._compressor.close()
@@ -42,7 +42,7 @@ class DumpPacker:
 
 
 def unpack_dump(read: IO[bytes]) -> Iterator[bytes]:
-    """Yield the output in a stored dump. Raises ArchiveError if it is damaged, truncated or no dump."""
+    """Yield the decompressed contents of a stored dump. Raises ArchiveError if it is damaged or not a dump."""
     source = Peekable(read)
     mark = next((mark for mark in DUMP_MARKS.values() if source.peek(len(mark)).startswith(mark)), None)
     if mark is None:
@@ -55,5 +55,5 @@ def unpack_dump(read: IO[bytes]) -> Iterator[bytes]:
 
 
 def check_dump(read: IO[bytes]) -> int:
-    """Read a stored dump to its end, and return the size of the output in bytes. Raises ArchiveError."""
+    """Verify a stored dump by reading it, and return its uncompressed size in bytes. Raises ArchiveError."""
     return sum(map(len, unpack_dump(read)))

@@ -1,4 +1,4 @@
-"""Loads stored dumps into the apps of this node."""
+"""Restores stored database dumps into the apps on this node."""
 
 from __future__ import annotations
 
@@ -50,9 +50,10 @@ _REPORT_S = 60.0
 
 
 class RestoreDumpRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Load the dump `backup` of `schedule` in the app that mounts `volume`, and whose bare name is `app`.
+    """Asks a node to load the dump `backup` of `schedule` into the app that mounts `volume`.
 
-    With `require_undo`, nothing is loaded unless the present data can be kept.
+    `app` is the app's unqualified name. If `require_undo` is true, nothing is loaded unless an undo copy of the current
+    data can be made.
     """
 
     schedule: str
@@ -63,17 +64,18 @@ class RestoreDumpRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class _Progress(Struct):
-    """The load of a restore and the copy that gets it, once the database may have changed."""
+    """The load in progress and the engine name of its target copy. Set once the database may have changed."""
 
     load: DumpLoad | None = None
     engine_name: str = ""
 
 
 class DumpRestores:
-    """Restores are tasks of `run`, so that a client whose connection breaks leaves no database half loaded.
+    """Runs dump restores, and recovers from interrupted ones.
 
-    The state has each load from before its first change until its end. So if a daemon or its machine dies in between,
-    the next daemon that has the volume repairs the database, or has its old data brought back.
+    Restores run as tasks of `run`, so a client that disconnects cannot leave a database half loaded. The cluster state
+    records each load from before its first change until it ends. If the daemon or its machine dies in between, the next
+    daemon that has the volume repairs the database or has its old data restored.
     """
 
     def __init__(
@@ -118,7 +120,10 @@ class DumpRestores:
                 await self._fsm.wait_for_change(live_copies=copies)
 
     async def _take_over(self, copy: LiveCopy, load: DumpLoad) -> None:
-        """End a load that no restore of this daemon attends to. It is cancelled when the state no longer has it."""
+        """Finish a recorded load that no restore in this daemon is handling, such as one left by a crash.
+
+        This task is cancelled when the load leaves the cluster state.
+        """
         while True:
             if not self._commands.is_reserved(copy.volume):
                 with self._commands.reserve(copy.volume):
@@ -127,7 +132,7 @@ class DumpRestores:
             await trio.sleep(_RETRY_S)
 
     async def restore(self, request: RestoreDumpRequest) -> LoadedDump:
-        """Check the whole dump, then load it. Returns its size without compression. Raises VolumeError."""
+        """Verify the whole dump, then load it, and return its uncompressed size. Raises VolumeError."""
         done = trio.Event()
         result: LoadedDump | VolumeError = DumpFailed("the node's daemon stopped during the restore")
 
@@ -190,12 +195,12 @@ class DumpRestores:
         undo_id, remark = await self._keep(request)
         load = DumpLoad(backup=name, app=request.app, preset=preset, undo_id=undo_id)
         async with self._backups.read(schedule, name) as pieces:
-            # The new line keeps the last backup from before the restore from expiring.
+            # Starting a new data lineage keeps the last backup from before the restore from expiring.
             await self._provider.renew(volume, found, load if can_undo(self._fsm.state) else None)
             progress.load, progress.engine_name = load, found.name
             async with aclosing(in_turn(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
                 await self._commands.load(self._commands.check(spec, task), task, output, size_bytes, stderr)
-        # A restore that has succeeded must not be undone because its time is over.
+        # A restore that has succeeded must not be rolled back because of its timeout.
         with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
             await self._end(volume, found.name, is_whole=True)
         self._require_ended(volume, found.name)
@@ -211,7 +216,7 @@ class DumpRestores:
         return found
 
     async def _keep(self, request: RestoreDumpRequest) -> tuple[str, str]:
-        """Keep the volume's data if possible. Returns the id of the kept copy or "", and a sentence about it."""
+        """Make an undo copy of the volume if possible. Return its ID (or ""), and a message for the user."""
         if lack := await self._data.explain_lack(request.volume):
             if request.require_undo:
                 raise VolumeStorageFull(f"nothing was changed, because the current data cannot be kept: {lack}")
@@ -225,7 +230,7 @@ class DumpRestores:
             raise DumpFailed("the cluster has not recorded the end of the restore")
 
     async def _end_failed(self, volume: str, engine_name: str, load: DumpLoad) -> bool:
-        """Make the database whole after a load that has failed. Returns False if that must be tried again."""
+        """Make the database consistent after a failed load. Return False if this must be retried."""
         if load.preset and (load.is_atomic or not load.undo_id):
             stderr = StderrTail()
             try:
@@ -234,7 +239,8 @@ class DumpRestores:
                     await self._commands.call_preset(load.preset, "repair", task, stderr)
             except (DumpFailed, trio.TooSlowError) as error:
                 log.warning("database_not_repaired", volume=volume, reason=stderr.explain(str(error) or "no answer"))
-                # Without its app the database cannot be repaired, and the record would keep the volume from moving.
+                # Give up if the app is gone: no repair is possible without it, and the record would keep the volume
+                # from moving.
                 if load.is_atomic and list_replicas(self._fsm.state, volume, load.app):
                     return False
         with trio.move_on_after(_REPORT_S):
@@ -247,7 +253,7 @@ class DumpRestores:
             await insist(self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole))
 
     def _describe_rest(self, volume: str, progress: _Progress) -> str:
-        """Say what a failed load has left."""
+        """Describe the state in which a failed load has left the data."""
         assert progress.load is not None
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
         if progress.load.is_atomic:
@@ -260,7 +266,7 @@ class DumpRestores:
 
 
 def survey_dump(dump: Dump | None, read: IO[bytes]) -> tuple[int, dict[str, str]]:
-    """Check a stored dump, and return its size without compression, and the variables for its preset's `prepare`."""
+    """Verify a stored dump. Return its uncompressed size, and the variables for its preset's `prepare` step."""
     if dump is not None and dump.preset == "mysql":
         return survey_mysql(unpack_dump(read))
     return check_dump(read), {}

@@ -1,4 +1,4 @@
-"""Runs the commands that make and load dumps in this node's containers."""
+"""Runs the commands that create and load database dumps in this node's containers."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from runtime.volumes.results import Compression, DumpFailed, VolumeBusy
 from runtime.volumes.tar_writer import WARNING
 
 START_WAIT_S = 60.0
-"""How long a command waits for a replica that is starting, as after a move or a fail-over."""
+"""How long a command waits for a replica that is still starting, for example after a move or a failover."""
 _POLL_S = 0.5
 _TAIL_BYTES = 1000
 _MOST_LINES = 3
@@ -38,7 +38,7 @@ _ERROR = re.compile(rb"\b(error|fatal|panic)\b", re.IGNORECASE)
 
 
 class StderrTail:
-    """The end of what a command has written to stderr, its first errors, and the warnings of a preset."""
+    """Collects the end of a command's stderr, its first error lines, and any warnings from a preset script."""
 
     def __init__(self) -> None:
         self.warnings: list[str] = []
@@ -55,9 +55,10 @@ class StderrTail:
                 self._errors.append(line[: _TAIL_BYTES // _MOST_LINES])
 
     def explain(self, error: str) -> str:
-        """Return `error` with the tail, in one line of printable characters.
+        """Return `error` followed by the end of stderr, as one line of printable characters.
 
-        pg_dump and mysqldump print the failed statement after the error. If that has pushed it out, the errors count.
+        pg_dump and mysqldump print the failed statement after the error. If that pushed the error out of the tail, the
+        collected error lines are used instead.
         """
         has_all = all(line in self._tail for line in self._errors)
         text = _flatten(self._tail if has_all else b"\n".join(self._errors))
@@ -72,7 +73,10 @@ def _flatten(output: bytes) -> str:
 
 
 class DumpCommands:
-    """The commands of schedules with a dump. Methods raise DumpFailed, and end the command if they are cancelled."""
+    """Runs the dump and restore commands of backup schedules.
+
+    Methods raise DumpFailed, and kill the command if they are cancelled.
+    """
 
     def __init__(self, node_id: str, engine: Engine, state: Callable[[], State]) -> None:
         self._node_id = node_id
@@ -82,7 +86,10 @@ class DumpCommands:
 
     @contextmanager
     def reserve(self, volume: str) -> Iterator[None]:
-        """Keep other dumps and restores off a volume: a dump of half a restore would look whole. Raises VolumeBusy."""
+        """Lock a volume against other dumps and restores. Raises VolumeBusy if it is already locked.
+
+        A dump taken in the middle of a restore would look complete.
+        """
         if volume in self._reserved:
             raise VolumeBusy(f"a dump of volume {volume!r} is being created or restored")
         self._reserved.add(volume)
@@ -92,7 +99,7 @@ class DumpCommands:
             self._reserved.discard(volume)
 
     async def find_replica(self, volume: str, app: str | None) -> Task:
-        """Return the replica of `app` that runs on this node with `volume`. Waits for one that is starting."""
+        """Return the replica of `app` that runs on this node with `volume`, waiting if it is still starting."""
         with trio.move_on_after(START_WAIT_S):
             while tasks := [t for t in list_replicas(self._state(), volume, app) if t.node_id in (None, self._node_id)]:
                 for task in tasks:
@@ -103,9 +110,9 @@ class DumpCommands:
 
     @asynccontextmanager
     async def dump(self, spec: BackupSpec, task: Task, stderr: StderrTail) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Run the schedule's command in `task`, and give the dump in its stored form.
+        """Run the schedule's dump command in `task`, and stream the dump in its storage format.
 
-        The iterator ends only after the command has printed something and succeeded.
+        The iterator ends normally only if the command produced output and succeeded.
         """
         async with self.dump_approved(spec.volume, self.check(spec, task), task, stderr, spec.compression) as pieces:
             yield pieces
@@ -114,7 +121,7 @@ class DumpCommands:
     async def dump_approved(
         self, volume: str, dump: Dump, task: Task, stderr: StderrTail, compression: Compression = "zstd"
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """As `dump`, for commands that may run in `task`, such as a preset that the cluster has chosen."""
+        """Run a dump as `dump` does, for a command that is already approved, such as a preset chosen by the cluster."""
         mark, env = secrets.token_hex(16), build_environment(dump.preset, self._state().resolve_spec(task))
         with self.reserve(volume):
             if (copy := find_live_copy(self._state(), volume, self._node_id)) and copy.load:
@@ -127,7 +134,7 @@ class DumpCommands:
     ) -> None:
         """Run an approved restore command in `task`, with a dump's `output` of `size_bytes` as its input.
 
-        If `output` raises, the command is killed before it sees the end of its input, and the error is passed on.
+        If `output` raises, the command is killed before it sees the end of its input, and the error is re-raised.
         """
         given_bytes = 0
         failure: Exception | None = None
@@ -140,7 +147,7 @@ class DumpCommands:
                     try:
                         await command.send(piece)
                     except EngineError:
-                        # The command has probably ended. Its status and stderr say why.
+                        # The command has probably exited. Its status and stderr give the reason.
                         given_bytes -= len(piece)
                         return
                 if given_bytes != size_bytes:
@@ -169,7 +176,7 @@ class DumpCommands:
     async def call_preset(
         self, preset: str, action: str, task: Task, stderr: StderrTail, variables: Mapping[str, str] | None = None
     ) -> None:
-        """Run a function of a preset that has neither input nor output, such as `prepare`, in `task`."""
+        """Run a preset's function that takes no input and produces no output, such as `prepare`, in `task`."""
         env = build_environment(preset, self._state().resolve_spec(task)) | dict(variables or {})
         async with self._start(task, build_preset_command(preset, action), env) as command:
             while await _receive_stdout(command, stderr):
@@ -180,7 +187,7 @@ class DumpCommands:
         return volume in self._reserved
 
     def check(self, spec: BackupSpec, task: Task) -> Dump:
-        """Return the schedule's dump, if its commands may run in `task`."""
+        """Return the schedule's dump settings. Raises DumpFailed unless its commands are approved to run in `task`."""
         if spec.dump is None:
             raise DumpFailed(f"schedule {spec.name!r} does not create dumps")
         if reason := explain_unapproved(self._state(), spec, task):
@@ -196,7 +203,7 @@ class DumpCommands:
 
 
 class _Output(AsyncIterator[bytes]):
-    """The stored form of a command's output, which ends with `mark` if it is whole."""
+    """Iterates over a command's output in the dump storage format. Complete output ends with `mark`."""
 
     def __init__(self, command: ExecStream, mark: bytes, compression: Compression, stderr: StderrTail) -> None:
         self._command = command
@@ -208,7 +215,7 @@ class _Output(AsyncIterator[bytes]):
         self._is_done = False
 
     async def __anext__(self) -> bytes:
-        # Readers take an empty piece for the end.
+        # Never return an empty chunk, which readers would take as the end.
         while not self._is_done:
             output = await self._read()
             if piece := await trio.to_thread.run_sync(partial(self._packer.pack, output, is_last=self._is_done)):
@@ -242,7 +249,7 @@ class _Output(AsyncIterator[bytes]):
 
 
 async def _receive_stdout(command: ExecStream, stderr: StderrTail) -> bytes:
-    """Return the next piece of stdout, or b"" at its end."""
+    """Return the next chunk of stdout, or b"" at its end."""
     with _translate_engine_errors():
         while (received := await command.receive())[0] == "stderr":
             stderr.add(received[1])

@@ -1,11 +1,14 @@
-"""Writes incremental backups, and rebuilds their tar. The functions block, so call them in a worker thread.
+"""The format of incremental volume backups: writes them, and rebuilds the original tar from them.
 
-A backup is the tar of `tar_writer` in two streams. Its *data* has the blocks of files that the previous backup lacks,
-one after the other. Its *index* has all the rest of the tar, and says for each block in whose data it is. So any backup
-is rebuilt from its own index alone. Blocks are matched by the path and the offset in the file, and every backup has the
-files in the same order. That is why all streams are read once, from start to end, and with constant memory.
+A backup splits the tar from `tar_writer` into two streams. The *data* is the concatenation of the file blocks that the
+previous backup lacks. The *index* holds the rest of the tar, and records for each block which backup's data (its
+source) contains it. Any backup can therefore be rebuilt without earlier indexes.
 
-An index is `INDEX_MARK` and records in msgpack, each after its length in 4 bytes, big-endian.
+Blocks are matched by file path and offset, and every backup lists files in the same order. As a result, all streams are
+read once, sequentially, in constant memory.
+
+An index is `INDEX_MARK` followed by msgpack records, each preceded by its length as 4 big-endian bytes. The functions
+block, so call them in a worker thread.
 """
 
 from __future__ import annotations
@@ -34,46 +37,51 @@ from runtime.volumes.tar_writer import FileReader, Parts, TarWriter
 from runtime.volumes.thread_streams import open_pieces
 
 BLOCK_BYTES = 32 << 10
-"""Four pages of PostgreSQL. The index takes 0.1 % of the files' size."""
+"""Four PostgreSQL pages. At this block size, the index takes 0.1 % of the files' size."""
 SPAN_BYTES = 32 * BLOCK_BYTES
-"""The blocks of one record, which are read together. Both sizes are part of the format."""
+"""The size of the run of blocks in one record, which are read together. Both sizes are part of the format."""
 SETTLED_S = 60.0
-"""A file whose last change is more recent is read again by the next backup. Its times may miss a further change: within
-the same tick of the clock, or through a memory map until the kernel has written the page back, which takes 35 s."""
+"""A file changed more recently than this is read again by the next backup, because its timestamps may miss a further
+change: one within the same clock tick, or one through a memory map before the kernel writes the page back, which takes
+35 s.
+"""
 _DIGEST_BYTES = 16
 _LENGTH_BYTES = 4
 _MOST_RECORD_BYTES = 64 << 20
 _MOST_SOURCES = 256
-"""A block names its source by one byte."""
+"""A block identifies its source with a single byte."""
 _NOT_REUSED = 255
 
 
 class _Sources(Struct, frozen=True, array_like=True, tag=0):
-    """The first record: the names of the data that the backup may need, with its own last."""
+    """The first record: the names of the data objects that the backup may need, with its own last."""
 
     names: list[str]
 
 
 class _Literal(Struct, frozen=True, array_like=True, tag=1):
-    """Headers and padding of the tar."""
+    """A record of literal tar bytes: headers and padding."""
 
     data: bytes
 
 
 class _File(Struct, frozen=True, array_like=True, tag=2):
-    """Precedes the spans of a file. `stamp` is its inode, size, mtime and ctime; empty if these prove nothing."""
+    """The record that precedes a file's spans.
+
+    `stamp` holds the file's inode, size, mtime and ctime. It is empty if those cannot prove that the file is unchanged.
+    """
 
     path: bytes
     stamp: bytes
 
 
 class _Span(Struct, frozen=True, array_like=True, tag=3):
-    """`size` bytes of a file from the offset `at`.
+    """A record that locates `size` bytes of a file, starting at offset `at`.
 
     Attributes:
-        digests: the BLAKE2b of each block, in 16 bytes.
-        sources: for each block a byte, which is its source's place in `_Sources.names`.
-        offsets: of each block in the uncompressed data of its source.
+        digests: the 16-byte BLAKE2b digest of each block.
+        sources: one byte per block, which is the index of its source in `_Sources.names`.
+        offsets: the offset of each block in the uncompressed data of its source.
     """
 
     at: int
@@ -89,7 +97,7 @@ _ENCODER = msgspec.msgpack.Encoder()
 
 
 def _compute_digest(block: bytes | memoryview) -> bytes:
-    # More than twice as fast as SHA-256 on processors without instructions for that, which many servers are.
+    # More than twice as fast as SHA-256 on processors without SHA instructions, which many servers lack.
     return hashlib.blake2b(block, digest_size=_DIGEST_BYTES).digest()
 
 
@@ -98,10 +106,10 @@ def _decompress(packed: IO[bytes]) -> Iterator[bytes]:
 
 
 class Index:
-    """Reads a compressed index from its start. The constructor and `records` raise ArchiveError.
+    """Reads a compressed index sequentially. The constructor and `records` raise ArchiveError.
 
     Attributes:
-        sources: the names of the data that the backup may need.
+        sources: the names of the data objects that the backup may need.
     """
 
     def __init__(self, packed: IO[bytes]) -> None:
@@ -127,7 +135,7 @@ class Index:
 
 
 def check_index(packed: IO[bytes]) -> list[str]:
-    """Read an index to its checksum, and return its sources. Raises ArchiveError."""
+    """Read a whole index to verify its checksum, and return its sources. Raises ArchiveError."""
     index = Index(packed)
     for _ in index.records:
         pass
@@ -135,7 +143,7 @@ def check_index(packed: IO[bytes]) -> list[str]:
 
 
 class _Previous:
-    """Follows the index of the previous backup through the files of the new one."""
+    """A cursor over the previous backup's index that advances along with the files of the new backup."""
 
     def __init__(self, index: Index | None, reused: Collection[str] | None) -> None:
         names = [] if index is None else index.sources
@@ -148,7 +156,7 @@ class _Previous:
         self._has_file = False
 
     def find_stamp(self, name: str) -> bytes:
-        """Go to the file `name`, and return its stamp; empty if there was no such file."""
+        """Advance to the file `name`, and return its stamp, or b"" if the previous backup lacks the file."""
         wanted, self._has_file = name.split("/"), False
         while (record := self._next) is not None:
             if isinstance(record, _File):
@@ -162,7 +170,7 @@ class _Previous:
         return b""
 
     def find_span(self, at: int) -> _Span | None:
-        """Return the span of that file which begins at the offset `at`, with the places in `sources`."""
+        """Return the current file's span at offset `at`, with its source indexes remapped to `sources`."""
         while self._has_file and isinstance(span := self._next, _Span) and span.at <= at:
             self._next = next(self._records, None)
             if span.at == at:
@@ -171,15 +179,16 @@ class _Previous:
 
 
 class IncrementWriter(TarWriter):
-    """Passes a backup's data to `write`, and writes its compressed index to the file `index`.
+    """Writes an incremental backup, passing its data to `write` and its compressed index to the file `index`.
 
     Args:
-        previous: the index of the backup to build on, which must have been checked.
-        name: of the new data.
-        began_s: a time before the files were frozen or read, by this machine's clock.
-        checkpoint: is called now and then, also while nothing is written. It may raise an error to end the backup.
-        reused: the sources of `previous` that may be referred to; by default all. Other blocks are stored again.
-        progress: is called with the size of each span.
+        previous: the index of the backup to build on, which must already be verified.
+        name: the name of the new data object.
+        began_s: a time, by this machine's clock, from before the files were frozen or read.
+        checkpoint: called periodically, even while nothing is written. It may raise to abort the backup.
+        reused: the sources of `previous` that may be referenced; by default all. Blocks from other sources are stored
+            again.
+        progress: called with the size of each span.
     """
 
     def __init__(
@@ -218,11 +227,11 @@ class IncrementWriter(TarWriter):
         return warning
 
     def map_used_bytes(self) -> dict[str, int]:
-        """Return how much of each source the backup refers to."""
+        """Return how many bytes of each source the backup references."""
         return dict(zip(self._sources, self._used_bytes, strict=True))
 
     def _add_literal(self, data: bytes) -> None:
-        """A file's padding shares a record with the next headers."""
+        """Buffer literal tar bytes, so that a file's padding shares a record with the next file's headers."""
         self._literal += data
         if len(self._literal) >= BLOCK_BYTES:
             self._end_literal()
@@ -257,7 +266,7 @@ class IncrementWriter(TarWriter):
                 self._progress(size)
 
     def _store_blocks(self, at: int, data: memoryview, known: _Span | None) -> _Span:
-        """Write the blocks of `data` that differ from those of `known`, and return the span of all."""
+        """Write the blocks of `data` that differ from those in `known`, and return a span that covers all blocks."""
         digests, sources, offsets = bytearray(), bytearray(), []
         for number, start in enumerate(range(0, len(data), BLOCK_BYTES)):
             block = data[start : start + BLOCK_BYTES]
@@ -279,7 +288,7 @@ class IncrementWriter(TarWriter):
 
 
 def _split(parts: Parts) -> Iterator[tuple[int, int]]:
-    """Yield the offset and the size of each span. They end at fixed offsets, so that a new hole moves few blocks."""
+    """Yield the offset and size of each span. Spans end at fixed offsets, so a new hole shifts few blocks."""
     for at, size in parts:
         end = at + size
         while at < end:
@@ -289,7 +298,7 @@ def _split(parts: Parts) -> Iterator[tuple[int, int]]:
 
 
 class _Source:
-    """The data of one backup, which is read forwards."""
+    """A forward-only reader for the data object of one backup."""
 
     def __init__(self, name: str, plain: Iterable[bytes]) -> None:
         self._name = name
@@ -305,7 +314,7 @@ class _Source:
             raise ArchiveError(f"its data {name}: {error}") from error
 
     def read_block(self, offset: int, size: int, digest: bytes) -> bytes:
-        """Raises ArchiveError."""
+        """Read the block at `offset`. Raises ArchiveError if it does not match `digest`."""
         while self._at < offset and (skipped := self._plain.read(min(offset - self._at, PIECE_BYTES))):
             self._at += len(skipped)
         block = self._plain.read(size)
@@ -316,7 +325,9 @@ class _Source:
 
 
 def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compression) -> Iterator[bytes]:
-    """Yield the backup as `write_archive` would have packed it, in pieces. Raises ArchiveError before the last one.
+    """Yield the backup in chunks, as `write_archive` would have packed it.
+
+    Any ArchiveError is raised before the last chunk.
 
     Args:
         data: the compressed data of each of the index's sources.
@@ -327,7 +338,7 @@ def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compre
 def rebuild_tar(
     index: Index, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
 ) -> Iterator[bytes]:
-    """Like `rebuild_archive`, with uncompressed input and output. `progress` gets the size of each span."""
+    """Like `rebuild_archive`, but with uncompressed input and output. `progress` receives each span's size."""
     sources = [_Source(name, plain) for name, plain in zip(index.sources, data, strict=True)]
     parts, size = list[bytes](), 0
     for record in index.records:

@@ -1,7 +1,7 @@
-"""Stores and reads the incremental backups of one schedule. `increment_format` has what is in them.
+"""Stores and reads the incremental backups of one schedule. `increment_format` defines their contents.
 
-A backup's name is that of its index, which is stored last. Its data is in the folder `data`. A chain begins with a full
-backup, and ends before it costs more to restore than two of those.
+A backup is named after its index, which is stored last. Its data is in the folder `data`. A chain starts with a full
+backup, and ends before restoring it would cost more than restoring two full backups.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ log = structlog.get_logger()
 
 DATA_FOLDER = "data"
 LONGEST_CHAIN = 30
-"""A restore reads the data of all backups of a chain side by side."""
+"""Maximum backups per chain. A restore reads the data of all of them concurrently."""
 FindKey = Callable[[], Awaitable[sealing.Key | None]]
-"""Returns the key for a new chain."""
+"""A function that returns the encryption key for a new chain."""
 
 
 class Increment:
-    """An incremental backup while it is made.
+    """An incremental backup in progress.
 
     Attributes:
-        base: the number of the full backup that it builds on; 0 if it is one itself.
+        base: the number of the full backup that this one builds on; 0 if this is a full backup.
         warning: why it could not build on the previous backup, if the store is at fault.
     """
 
@@ -55,7 +55,7 @@ class Increment:
         self._began_s = time.time()
 
     async def prepare(self, previous: BackupName | None, passphrase: bytes | None, find_key: FindKey) -> None:
-        """Build on `previous` if that can be read, has all its data, and is not the end of its chain."""
+        """Build on `previous` if it is readable and complete and its chain may grow; otherwise start a new chain."""
         if previous is not None and previous.base and previous.sealed == (passphrase is not None):
             try:
                 await self._build_on(previous, passphrase)
@@ -64,13 +64,13 @@ class Increment:
             except (StoreError, BackupStoreFailed) as error:
                 self.warning = f"it is a full backup, because {previous.text} cannot be read: {error}"
             except (ArchiveError, ArchiveRefused) as error:
-                # As after a change of the passphrase.
+                # This happens, for example, after the passphrase has changed.
                 log.info("backup_begins_chain", previous=previous.text, reason=str(error))
         if not self.base:
             self._key = await find_key()
 
     async def _build_on(self, previous: BackupName, passphrase: bytes | None) -> None:
-        # A chain has one salt, because deriving a key takes a second.
+        # All backups in a chain share one salt, because deriving a key takes a second.
         key = None if passphrase is None else await read_key(self._indexes, previous.text, passphrase)
         async with read_stored(self._indexes, previous.text, key) as pieces:
             async for piece in pieces:
@@ -87,7 +87,7 @@ class Increment:
     def make_writer(
         self, name: str, compression: Compression, root: str, write: Callable[[bytes], object]
     ) -> IncrementWriter:
-        """Return the writer of the backup `name`, in the worker thread that uses it."""
+        """Return the writer for the backup `name`. Call this in the worker thread that uses the writer."""
         self._previous.seek(0)
         return IncrementWriter(
             root,
@@ -101,7 +101,7 @@ class Increment:
         )
 
     async def clear(self, is_own: Callable[[str], bool]) -> None:
-        """Prepare the folder of the data, as `BackupStore.clear` does. `is_own` gets the names of backups."""
+        """Clean up interrupted writes in the data folder; see `BackupStore.clear`. `is_own` receives backup names."""
         await self._data.clear([], lambda text: (name := parse_data_name(text)) is not None and is_own(name.text))
 
     async def store(self, name: str, data: AsyncIterator[bytes]) -> int:
@@ -115,7 +115,7 @@ class Increment:
 
 
 class Increments:
-    """The incremental backups in a schedule's store and in its folder `data`. All methods raise StoreError."""
+    """The incremental backups in a schedule's store and its `data` folder. All methods raise StoreError."""
 
     def __init__(self, indexes: BackupStore, data: BackupStore) -> None:
         self._indexes, self._data = indexes, data
@@ -124,7 +124,7 @@ class Increments:
     async def begin(
         self, volume: str, previous: BackupName | None, passphrase: bytes | None, find_key: FindKey
     ) -> AsyncIterator[Increment]:
-        """Yield a new backup, which builds on `previous` if it can. Also raises VolumeError."""
+        """Start a new backup, which builds on `previous` if possible. May also raise VolumeError."""
         with disk_errors(volume), tempfile.TemporaryFile() as index, tempfile.TemporaryFile() as previous_index:
             increment = Increment(self._indexes, self._data, index, previous_index)
             await increment.prepare(previous, passphrase, find_key)
@@ -135,13 +135,13 @@ class Increments:
         return await _list_sizes(self._data)
 
     async def remove_unused(self, kept: Iterable[BackupName], newest: BackupName) -> None:
-        """Delete the data that none of the backups `kept` can need."""
+        """Delete the data objects that none of the backups in `kept` can need."""
         for name in list_unused_data(await _list_sizes(self._data), kept, newest):
             await self._data.remove(name)
 
     @asynccontextmanager
     async def read(self, name: BackupName, passphrase: bytes | None) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield the backup as a compressed tar, in pieces. Also raises BackupStoreFailed and ArchiveRefused."""
+        """Stream the backup as a compressed tar. May also raise BackupStoreFailed or ArchiveRefused."""
         key = None if passphrase is None else await read_key(self._indexes, name.text, passphrase)
         async with AsyncExitStack() as stack:
 
@@ -153,7 +153,7 @@ class Increments:
             except ArchiveError as error:
                 raise ArchiveRefused(str(error)) from error
             sizes = await _list_sizes(self._data)
-            # The names come from the store, and must lead to nothing but the data of this chain.
+            # The names come from the store and are untrusted, so they must refer only to this chain's data.
             for text in index.sources:
                 if text not in sizes or (source := parse_data_name(text)) is None or source.chain != name.chain:
                     raise ArchiveRefused(f"its data {DATA_FOLDER}/{text} is missing")

@@ -1,4 +1,4 @@
-"""A directory or a prefix in an S3 bucket, whose folders are stores."""
+"""Backup locations: a directory or an S3 bucket prefix, whose subfolders are opened as backup stores."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from runtime.volumes.backups.s3_store import S3Store
 
 
 class Location(ABC):
-    """`name` is the last part of its path, and `str` returns it as users write it."""
+    """A directory or an S3 prefix that holds backups.
+
+    `name` is the last component of its path. `str` returns the location as users write it.
+    """
 
     name: str
 
     @abstractmethod
     def open(self, *folders: str, expected_bytes: int = 0) -> DirectoryStore | S3Store:
-        """Return the objects in a folder below the location; "" is the location itself."""
+        """Return the store for a subfolder of the location; "" means the location itself."""
 
 
 class DirectoryLocation(Location):
@@ -35,7 +38,7 @@ class DirectoryLocation(Location):
 
 
 class S3Location(Location):
-    """Its stores share their connections."""
+    """A prefix in an S3 bucket. All stores opened from it share their connections."""
 
     def __init__(
         self, target: S3Target, secret_key: str | None, resolve: Resolve | None = None, *, has_worked: bool = False
@@ -54,7 +57,7 @@ class S3Location(Location):
 def open_location(
     target: Target, secret_key: str | None, resolve: Resolve | None = None, *, has_worked: bool = False
 ) -> Location:
-    """`resolve` and `has_worked` are those of `S3Store`."""
+    """Return the location for a backup target. For `resolve` and `has_worked`, see `S3Store`."""
     if isinstance(target, S3Target):
         return S3Location(target, secret_key, resolve, has_worked=has_worked)
     return DirectoryLocation(Path(target.path))

@@ -1,4 +1,4 @@
-"""The names of backups, and which backups have expired. Pure."""
+"""Builds and parses the names of volume backups, and decides which backups have expired. Does no I/O."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ _SUFFIXES = {"zstd": "zst", "gzip": "gz"}
 
 
 class BackupName(Struct, frozen=True, kw_only=True):
-    """The parts of a backup's name.
+    """The fields encoded in a backup's name.
 
     Attributes:
-        began_s: in Unix seconds, without fractions.
-        owner: the result of `owner_mark` for the schedule that made it. Backups of older versions have "".
-        line: the line of the data (`LiveCopy.line`). Backups of older versions have "".
-        dump: the kind of a dump (`Dump.kind`); "" for an archive of files. Older versions ignore the names of dumps.
-        base: for an incremental backup, the number of the full one with which its chain begins; otherwise 0. Older
-            versions ignore these names, too.
+        began_s: the start time, in whole Unix seconds.
+        owner: the `owner_mark` of the schedule that created the backup; "" for backups from older versions.
+        line: the lineage ID of the data (`LiveCopy.line`); "" for backups from older versions.
+        dump: the kind of dump (`Dump.kind`); "" for a file archive. Older versions ignore the names of dumps.
+        base: for an incremental backup, the number of the full backup that starts its chain; otherwise 0. Older
+            versions ignore these names too.
     """
 
     text: str
@@ -51,16 +51,19 @@ class BackupName(Struct, frozen=True, kw_only=True):
 
     @property
     def chain(self) -> tuple[str, str, str, int]:
-        """What the incremental backups that share data have in common."""
+        """The key that identifies a chain of incremental backups that share data."""
         return self.volume, self.owner, self.line, self.base
 
     def may_be_of(self, owner: str) -> bool:
-        """Whether the schedule with the mark `owner` has made the backup, or an older version that left no mark."""
+        """Return whether the backup has the mark `owner`, or no mark because an older version created it."""
         return self.owner in ("", owner)
 
 
 def owner_mark(cluster_id: str, schedule: BackupSchedule) -> str:
-    """Tells a schedule's backups from those of other clusters and of earlier schedules that have the same target."""
+    """Return a short hash that identifies a schedule in its backups' names.
+
+    It distinguishes them from the backups of other clusters, and of earlier schedules with the same target.
+    """
     return hashlib.sha256(f"{cluster_id} {schedule.created_at_s!r}".encode()).hexdigest()[:6]
 
 
@@ -83,7 +86,7 @@ def backup_name(
 
 
 def parse_name(text: str) -> BackupName | None:
-    """Parse a name; None if it is not a backup's."""
+    """Parse a backup's name, or return None if `text` is not one."""
     match = _NAME.fullmatch(text)
     if match is None:
         return None
@@ -106,20 +109,21 @@ def parse_name(text: str) -> BackupName | None:
 
 
 def name_data(backup: str, token: str) -> str:
-    """Return the name of an incremental backup's data. With `token`, a repeated run overwrites no data in use."""
+    """Return the name of an incremental backup's data object. `token` keeps a rerun from overwriting data in use."""
     return f"{'.data.'.join(backup.rsplit('.index.', 1))}.{token}"
 
 
 def parse_data_name(text: str) -> BackupName | None:
-    """Return the backup that has written the data with this name; None if it is no such name."""
+    """Return the backup that wrote the data object named `text`, or None if it is not a data object's name."""
     name = parse_name(".index.".join(text.rpartition(".")[0].rsplit(".data.", 1)))
     return name if name is not None and name.base else None
 
 
 def list_unused_data(data: Iterable[str], kept: Iterable[BackupName], newest: BackupName) -> list[str]:
-    """Return the names of the data that no backup in `kept` can need.
+    """Return the names of the data objects that no backup in `kept` can need.
 
-    Only data from the schedule of `newest`, and from before it, is among them: a later run may be under way.
+    Only data from the same schedule as `newest`, and older than it, is returned, because a later run may be in
+    progress.
     """
     last_numbers: dict[tuple[str, str, str, int], int] = {}
     for each in (*kept, newest):
@@ -134,9 +138,9 @@ def list_unused_data(data: Iterable[str], kept: Iterable[BackupName], newest: Ba
 
 
 def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
-    """The backups of `volume` among `names`, newest first.
+    """Return the backups of `volume` among `names`, newest first.
 
-    Among the backups of one schedule the numbers decide, since the times may be those of a wrong clock.
+    Backups of the same schedule are ordered by number, since their times may come from a wrong clock.
     """
     backups = [name for text in names if (name := parse_name(text)) is not None and name.volume == word(volume)]
     latest_s: dict[str, float] = {}
@@ -150,7 +154,10 @@ def backups_of(volume: str, names: Iterable[str]) -> list[BackupName]:
 def measure_backups(
     names: Iterable[BackupName], sizes: Mapping[str, int], data: Mapping[str, int]
 ) -> list[StoredBackup]:
-    """Return the backups with their sizes. `sizes` are those of the objects beside them, and `data` those in `data`."""
+    """Return the backups with their sizes.
+
+    `sizes` has the sizes of the objects in the schedule's folder, and `data` those in its `data` subfolder.
+    """
     chains: dict[tuple[str, str, str, int], Counter[int]] = defaultdict(Counter)
     for text, size_bytes in data.items():
         if (source := parse_data_name(text)) is not None:
@@ -166,11 +173,12 @@ def measure_backups(
 
 
 def list_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: str = "") -> list[StoredBackup]:
-    """Return the backup of the kind `dump` that is restored by default: none, one, or two if a person must choose.
+    """Return the candidates to restore by default among backups of kind `dump`. Two mean the user must choose.
 
-    `stored` has the default first. A schedule goes on after its machine was lost, so its newest backup may be one of
-    the new, empty volume. That is likely if it is smaller than the last backup of any data before: a recovery may take
-    several attempts, each with an empty volume. Backups of `restored_line` are of data that a user has chosen.
+    `stored` is ordered with the default first. A schedule keeps running after its machine was lost, so its newest
+    backup may be of a new, empty volume. That is suspected if it is smaller than the last backup of any earlier data
+    lineage; all lineages count, since a recovery may take several attempts, each with an empty volume. Backups of the
+    lineage `restored_line` are trusted, because a user chose that data.
     """
     lasts: dict[str, StoredBackup] = {}
     for each in stored:
@@ -184,7 +192,7 @@ def list_candidates(stored: Iterable[StoredBackup], dump: str, restored_line: st
 
 
 def explain_doubt(candidates: Sequence[StoredBackup]) -> str:
-    """Return why a person must choose among the result of `list_candidates`; "" if nobody has to."""
+    """Return why the user must choose between the results of `list_candidates`, or "" if no choice is needed."""
     if len(candidates) < 2:
         return ""
     newest, earlier = (f"{each.name} ({each.total_bytes} bytes)" for each in candidates)
@@ -196,10 +204,10 @@ def explain_doubt(candidates: Sequence[StoredBackup]) -> str:
 
 
 def expired(newest_first: list[BackupName], keep: Retention, now_s: float, steps: Steps = NO_STEPS) -> list[BackupName]:
-    """The backups that the retention `keep` allows to delete.
+    """Return the backups that the retention policy `keep` allows to be deleted.
 
-    The newest backup of each line and kind never expires: later backups are of other data or need other commands, and
-    cannot take its place.
+    The newest backup of each data lineage and kind never expires. Later backups hold different data or need different
+    restore commands, so they cannot replace it.
     """
     newest = {(name.line, name.dump): name for name in reversed(newest_first)}
     times_s = _correct_times(newest_first, now_s, steps)
@@ -212,9 +220,9 @@ def expired(newest_first: list[BackupName], keep: Retention, now_s: float, steps
 
 
 def _correct_times(newest_first: list[BackupName], now_s: float, steps: Steps) -> list[float]:
-    """Return for each backup the latest time at which it can have begun, in Unix seconds.
+    """Return the latest possible start time of each backup, in Unix seconds.
 
-    A time in the future gives way to that of the next backup, and no backup is older than the one before it.
+    A time in the future is replaced by that of the next newer backup, and no backup is older than its predecessor.
     """
     times_s, next_s = [], now_s
     for name in newest_first:

@@ -1,4 +1,4 @@
-"""How long the transient errors of a store are retried: for minutes, unless somebody waits for the result."""
+"""The retry policy for transient backup store errors: retry for minutes, unless a caller is waiting."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ class ReadFailed(StoreUnavailable):
 
 
 def is_failing_fast() -> bool:
-    """Return whether the caller is inside `fail_fast`."""
+    """Return whether the current task is inside a `fail_fast` block."""
     return _fails_fast.get()
 
 
 @contextmanager
 def fail_fast() -> Iterator[None]:
-    """Retry for only a few seconds in this block and in the tasks that it starts."""
+    """Limit retries to a few seconds, in this block and in the tasks that it starts."""
     token = _fails_fast.set(True)
     try:
         yield
@@ -44,7 +44,10 @@ def fail_fast() -> Iterator[None]:
 
 @contextmanager
 def tolerate_refusal(path: str) -> Iterator[None]:
-    """Log and skip an optional write to `path` that a full or locked store refuses. Raises StoreUnavailable."""
+    """Log and ignore the failure of an optional write to `path` that a full or locked store rejects.
+
+    StoreUnavailable is still raised.
+    """
     try:
         yield
     except StoreUnavailable:
@@ -54,14 +57,14 @@ def tolerate_refusal(path: str) -> Iterator[None]:
 
 
 class Backoff:
-    """The pauses between the attempts of one request."""
+    """Exponential backoff between the attempts of one request."""
 
     def __init__(self) -> None:
         self._deadline_s: float | None = None
         self._pause_s = 1.0
 
     async def pause(self, error: StoreError) -> None:
-        """Wait for the next attempt, or raise `error` if there is none."""
+        """Sleep before the next attempt, or raise `error` if the request should not be retried."""
         if self._deadline_s is None:
             self._deadline_s = trio.current_time() + RETRY_S
         if not isinstance(error, StoreUnavailable) or _fails_fast.get() or trio.current_time() >= self._deadline_s:

@@ -1,7 +1,7 @@
 """Runs the backups and verifications that the cluster has assigned to this node, and reports their results.
 
-The cluster's state says which backups are running. After a restart, the daemon starts them again from the beginning: at
-once, or after a pause if it has crashed. If the cluster gives up a backup, the daemon cancels it.
+The cluster state records which backups are running. After a restart, the daemon reruns them from the beginning:
+immediately, or after a delay if it crashed. If the cluster abandons a backup, the daemon cancels it.
 """
 
 from __future__ import annotations
@@ -30,13 +30,15 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 PATIENCE_S = 300.0
-"""How long a run waits for a regular slot, unless that is more than half of its timeout."""
+"""How long a run waits for a regular slot before it may use a spare one. Capped at half of the run's timeout."""
 _PAUSES_S = (0.0, 10.0, 60.0, 300.0, 1200.0, 3600.0)
-"""By the number of recent crashes. The interrupted runs may have caused them."""
+"""Delay before rerunning interrupted runs, indexed by the number of recent crashes, which those runs may have
+caused.
+"""
 
 
 class _Turn:
-    """Whether a run has begun, for the message after its timeout."""
+    """Tracks why a run has not started yet, for the error message if it times out."""
 
     def __init__(self) -> None:
         self.delay = ""
@@ -46,12 +48,12 @@ class _Turn:
 
 
 class BackupRunner:
-    """Runs backups and verifications. Waiting for a turn counts toward their timeouts.
+    """Runs backups and verifications. Time spent waiting for a slot counts toward their timeouts.
 
     Args:
-        caught_up: returns once the replica has caught up with a leader.
-        slots: how many of them run at a time; see `Slots`.
-        crashes: how often this node's daemon has crashed lately; 0 if the last one stopped in order.
+        caught_up: returns once the local cluster state has caught up with a leader.
+        slots: how many runs execute concurrently; see `Slots`.
+        crashes: how many times this node's daemon has crashed recently; 0 if the last shutdown was clean.
     """
 
     def __init__(
@@ -126,7 +128,7 @@ class BackupRunner:
         await insist(self._proposer, end)
 
     async def _back_up(self, schedule: BackupSchedule, run: BackupRun) -> None:
-        # The cluster refuses the result only if the backup has been ended already.
+        # The cluster rejects the result only if the backup has already been ended.
         await insist(self._proposer, await self._make(schedule, run))
 
     async def _make(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:

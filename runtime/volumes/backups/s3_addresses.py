@@ -1,7 +1,7 @@
-"""Makes a client of botocore connect only to addresses that were checked, whatever a second look-up would return.
+"""Pins a botocore client's connections to validated addresses, so that a second DNS lookup cannot redirect it.
 
-botocore has no setting for this. A changed URL would also change the name that TLS verifies, so the client gets
-connections of its own kind. They keep the name, and open their socket to the checked address.
+botocore has no setting for this. Rewriting the URL would also change the name that TLS verifies, so the client gets
+custom connection classes instead. They keep the host name, but open their socket to the validated address.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ import trio
 
 Address = IPv4Address | IPv6Address
 Resolve = Callable[[str, int], Awaitable[Sequence[Address]]]
-"""Returns the allowed addresses of a host and port, as `UserUrls.addresses` does."""
+"""A function that returns the allowed addresses for a host and port, as `UserUrls.addresses` does."""
 
 
 def pin_addresses(client: Any, resolve: Resolve) -> None:
-    """Check each request of `client`, also one that follows a redirect. Requests must run in trio's worker threads.
+    """Validate the address of every request of `client`, including redirects, and connect only to that address.
 
-    A request raises the errors of `resolve`, except OSError: a name without an address is a failure to connect.
+    Requests must run in trio's worker threads. A request raises the errors of `resolve`, except that an OSError (a name
+    with no address) becomes a connection failure.
     """
     from botocore.httpsession import NewConnectionError
 
@@ -34,7 +35,7 @@ def pin_addresses(client: Any, resolve: Resolve) -> None:
         try:
             checked[server] = trio.from_thread.run(resolve, url.hostname or "", server[1])
         except OSError:
-            # A proxy of the daemon's environment may know names that this machine does not.
+            # An HTTP proxy from the daemon's environment may resolve names that this machine cannot.
             checked.pop(server, None)
 
     def open_socket(connection: Any) -> socket.socket:
@@ -54,6 +55,6 @@ def pin_addresses(client: Any, resolve: Resolve) -> None:
         return type(pool.__name__, (pool,), {"ConnectionCls": connection})
 
     client.meta.events.register("before-send.s3", check)
-    # Connections to a proxy have managers of their own.
+    # Connections to a proxy use separate pool managers, so they are not affected.
     manager = client._endpoint.http_session._manager
     manager.pool_classes_by_scheme = {scheme: pin(pool) for scheme, pool in manager.pool_classes_by_scheme.items()}

@@ -1,6 +1,6 @@
 """Stores backups in an S3 bucket, with the keys `<prefix>/<schedule>/<name>`.
 
-botocore runs in worker threads. It is imported at the first use of a store, because that takes 0.3 s and 40 MiB.
+botocore runs in worker threads. It is imported lazily on first use, because the import takes 0.3 s and 40 MiB.
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 READ_TIMEOUT_S = 60
 ATTEMPTS = 4
-"""botocore makes these within seconds. `retries` decides about further ones."""
+"""Attempts that botocore itself makes, within seconds. The module `retries` decides about further attempts."""
 MAX_CONNECTIONS = 24
 ABORT_TIMEOUT_S = 15.0
 PLANNED_PARTS, MAX_PARTS = 1000, 10_000
-"""The limits of Scaleway and of AWS."""
+"""The limits on parts per upload of Scaleway and of AWS, respectively."""
 _MAX_DELETED_KEYS = 1000
 _MAX_PART_BYTES = 5 << 30
 _MIB = 1 << 20
 MIN_PART_BYTES = 16 * _MIB
 _BUFFERED_PARTS = 3
-"""One part is filled while the others are sent. Larger parts than the smallest are buffered on disk."""
+"""One part is filled while the others are sent. Parts larger than the minimum size are buffered on disk."""
 _SPOOL = "/var/tmp"
-"""`/tmp` is often in memory."""
+"""Directory for buffering large parts. `/tmp` is avoided because it is often in memory."""
 _GROWTH_FACTOR = 1.25
 _SMALL_BODY_BYTES = 64 * 1024
 _READ_BYTES = 256 * 1024
@@ -63,11 +63,11 @@ _TRANSIENT_CODES = frozenset(
 _CANNOT_ABORT = ("AccessDenied", "Forbidden", "MethodNotAllowed", "NotImplemented", "NoSuchUpload")
 _CANNOT_DELETE = ("AccessDenied", "MethodNotAllowed", "ObjectLockedByBucketPolicy")
 _NEEDS_VIRTUAL_HOST = ("SecondLevelDomainForbidden", "PathStyleDomainForbidden", "VirtualHostDomainRequired")
-"""The errors of Alibaba OSS, Tencent COS and Huawei OBS for a bucket in the path."""
+"""Error codes with which Alibaba OSS, Tencent COS and Huawei OBS reject path-style addressing."""
 
 
 def part_bytes(expected_bytes: int) -> int:
-    """The size of the parts in which a backup of about `expected_bytes` is uploaded.
+    """Return the multipart upload part size for a backup of about `expected_bytes`.
 
     All parts but the last are of this size, as Cloudflare's R2 requires. The backup may be 25 % larger than expected
     without exceeding 1,000 parts.
@@ -78,9 +78,9 @@ def part_bytes(expected_bytes: int) -> int:
 
 @cache
 def _service_descriptions() -> Any:
-    """botocore's loader of service descriptions, which all clients share.
+    """Return botocore's service description loader, which all clients share.
 
-    Parsing the descriptions takes 0.2 s of CPU for each new loader, and holds up the event loop.
+    Parsing the descriptions takes 0.2 s of CPU for each new loader, and stalls the event loop.
     """
     from botocore.session import Session
 
@@ -88,7 +88,10 @@ def _service_descriptions() -> Any:
 
 
 def _md5(data: IO[bytes]) -> str:
-    """The Content-MD5 header (RFC 1864). Buckets with Object Lock require a checksum; all stores support this one."""
+    """Return the Content-MD5 header value (RFC 1864) for `data`.
+
+    Buckets with Object Lock require a checksum, and all stores support this one.
+    """
     checksum = hashlib.md5(usedforsecurity=False)
     data.seek(0)
     while piece := data.read(_MIB):
@@ -98,24 +101,28 @@ def _md5(data: IO[bytes]) -> str:
 
 
 def _as_body(data: IO[bytes]) -> dict[str, Any]:
-    """A file is sent in small writes. One large write would have to finish within the timeout, even on a slow line."""
+    """Return the request arguments for uploading `data` as a file object, with its checksum.
+
+    A file object is sent in small writes. A single large write would have to finish within the timeout, even on a slow
+    link.
+    """
     return {"Body": data, "ContentMD5": _md5(data)}
 
 
 def _add_md5(request: Any, **_: Any) -> None:
-    """botocore sends only a CRC with DeleteObjects, and many stores still require Content-MD5."""
+    """Add Content-MD5 to a DeleteObjects request. botocore sends only a CRC, but many stores still require MD5."""
     del request.headers["Content-MD5"]
     request.headers["Content-MD5"] = _md5(io.BytesIO(request.body))
 
 
 def _skip_continue(request: Any, **_: Any) -> None:
-    """Waiting for `100 Continue` costs a round trip, which is slower than sending a small body in vain."""
+    """Remove `Expect: 100-continue` for a small body, since the extra round trip costs more than sending it."""
     if isinstance(request.body, io.BytesIO) and len(request.body.getvalue()) <= _SMALL_BODY_BYTES:
         del request.headers["Expect"]
 
 
 def _spool(buffer: IO[bytes], data: bytes) -> IO[bytes]:
-    """Return a temporary file with the contents of `buffer`, which may be that file already, and then `data`."""
+    """Append `data` to `buffer`, first moving an in-memory buffer to a temporary file. Return the file."""
     try:
         if isinstance(memory := buffer, io.BytesIO):
             buffer = tempfile.TemporaryFile(dir=_SPOOL if os.access(_SPOOL, os.W_OK) else None)  # noqa: SIM115
@@ -133,23 +140,23 @@ def _is_transient(status: int, code: str) -> bool:
 
 
 class _Connection:
-    """The client that the folders of a store share, and the addressing style that the server accepts."""
+    """The botocore client shared by a store's folders, and the addressing style that the server accepts."""
 
     def __init__(self, style: str, has_worked: bool) -> None:
         self.style, self.has_worked = style, has_worked
         self.client: Any = None
         self.lock = threading.Lock()
         self.threads = trio.CapacityLimiter(MAX_CONNECTIONS)
-        """A store that hangs must not take the worker threads of the whole daemon."""
+        """A separate thread limit, so that a hanging store cannot exhaust the daemon's worker threads."""
 
 
 class S3Store:
     """A BackupStore in an S3 bucket. Incomplete multipart uploads are not objects, so they never look like backups.
 
     Args:
-        expected_bytes: the approximate size of the backups to write, rather too high than too low.
+        expected_bytes: the approximate size of the backups to write; overestimate if unsure.
         resolve: if given, requests go only to the addresses that it returns.
-        has_worked: whether the address is known to be right. Until it is, failures to connect are not retried for long.
+        has_worked: whether the endpoint is known to work. Until it is, connection failures are retried only briefly.
     """
 
     def __init__(
@@ -173,7 +180,7 @@ class S3Store:
         self._connection = _Connection("path" if has_default_path else target.addressing_style, has_worked)
 
     def open_folder(self, path: str, expected_bytes: int = 0) -> S3Store:
-        """Return the store of a folder below this one, which uses the same connections."""
+        """Return the store for a subfolder, sharing this store's connections."""
         folder = copy.copy(self)
         folder._prefix += f"{path}/" if path else ""
         folder._part_bytes = part_bytes(expected_bytes)
@@ -187,14 +194,14 @@ class S3Store:
         return (await self._list(Delimiter="/"))[0]
 
     async def list_nested(self) -> list[StoredBackup]:
-        """Return the objects in the folders below this one, by their relative paths."""
+        """List the objects in the direct subfolders, named by their relative paths."""
         return [each for each in (await self._list())[0] if each.name.count("/") == 1]
 
     async def list_folders(self) -> list[str]:
         return (await self._list(Delimiter="/"))[1]
 
     async def _list(self, **options: str) -> tuple[list[StoredBackup], list[str]]:
-        """Return all objects and folders. Pruning trusts listings, so an incomplete one is an error."""
+        """List all objects and folders. An incomplete listing is an error, because pruning relies on listings."""
         objects, folders, start = list[StoredBackup](), list[str](), len(self._prefix)
         position, tried = dict[str, str](), set[str]()
         while True:
@@ -205,7 +212,8 @@ class S3Store:
             folders += [each[start:-1] for each in prefixes]
             if not page.get("IsTruncated"):
                 return objects, list(dict.fromkeys(folders))
-            # Some stores send no token. A folder stands for all keys in it.
+            # Some stores send no continuation token. Then resume after the last key, or after all keys in the last
+            # folder.
             last = max([*keys, *(f"{each}\U0010ffff" for each in prefixes)], default="")
             token = page.get("NextContinuationToken")
             if not (token or last) or (token or last) in tried:
@@ -230,11 +238,11 @@ class S3Store:
         try:
             return bool(client.get_bucket_versioning(Bucket=bucket).get("Status") == "Enabled")
         except ClientError:
-            # Keys for objects often may not read the bucket's settings.
+            # Access keys limited to objects often lack permission to read the bucket's settings.
             return bool(client.head_object(Bucket=bucket, Key=key).get("VersionId", "null") != "null")
 
     async def create_folder(self) -> None:
-        """A folder in S3 is only a prefix of keys."""
+        """Do nothing, because a folder in S3 is only a key prefix."""
 
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         """Abort incomplete uploads. Without permission to list or abort them, leave that to a lifecycle rule."""
@@ -258,7 +266,7 @@ class S3Store:
                 return
 
     async def clear_nested(self) -> None:
-        """Abort all incomplete uploads in the folders below this one."""
+        """Abort all incomplete uploads in this folder and its subfolders."""
         await self.clear([], lambda _name: True)
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
@@ -345,14 +353,17 @@ class S3Store:
                 raise
 
     def _check(self, key: str, size: int) -> None:
-        """Whatever answers 200 counts as a store for botocore, such as the web server of a wrong endpoint."""
+        """Verify that the uploaded object exists with the expected size.
+
+        botocore accepts any 200 response as success, even from the web server at a wrong endpoint.
+        """
         from botocore.exceptions import ClientError
 
         try:
             found = self._client().head_object(Bucket=self._target.bucket, Key=key)["ContentLength"]
         except ClientError as error:
             if error.response["ResponseMetadata"]["HTTPStatusCode"] == _FORBIDDEN:
-                return  # The key may write, but not read.
+                return  # The access key may write, but not read.
             raise
         if found != size:
             raise StoreError(f"{self._where}: it accepted {size} bytes as {key!r}, and has {found}")
@@ -379,7 +390,10 @@ class S3Store:
                     await self.remove(name)
 
     def _remove_batch(self, names: Sequence[str]) -> bool:
-        """Return False if the store rejects the request. Not all implement it, and their errors differ."""
+        """Delete objects in one request, or return False if the store rejects it.
+
+        Not all stores implement batch deletion, and their errors differ.
+        """
         from botocore.exceptions import ClientError
 
         keys = {"Objects": [{"Key": self._prefix + name} for name in names], "Quiet": True}
@@ -410,7 +424,10 @@ class S3Store:
         return answer
 
     async def _pieces(self, key: str, answer: dict[str, Any]) -> AsyncGenerator[bytes, None]:
-        """A large backup is read for hours, in which connections break. Then the rest is asked for."""
+        """Stream an object's body, resuming with a range request if the connection breaks.
+
+        Reading a large backup can take hours.
+        """
         body, done, failures, backoff = answer["Body"], 0, 0, Backoff()
         try:
             while done < answer["ContentLength"]:
@@ -434,7 +451,7 @@ class S3Store:
             body.close()
 
     async def read_range(self, name: str, start: int, size: int) -> bytes:
-        """Return `size` bytes from `start` on, or fewer at the end of the object. Raises ObjectMissing."""
+        """Return `size` bytes from offset `start`, or fewer at the end of the object. Raises ObjectMissing."""
         return await self._in_thread(self._read_range, self._prefix + name, start, size) if size else b""
 
     def _read_range(self, key: str, start: int, size: int) -> bytes:
@@ -463,7 +480,7 @@ class S3Store:
 
         target, session = self._target, Session()
         session.register_component("data_loader", _service_descriptions())
-        # No time in a response is used, and parsing them would be most of the CPU time of a listing.
+        # Timestamps in responses are unused, and parsing them would take most of a listing's CPU time.
         session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=str)
         try:
             client = session.create_client(
@@ -507,11 +524,11 @@ class S3Store:
             self._connection.has_worked = True
             return result
 
-        # On cancellation, do not wait for a store that does not answer. The abandoned request does no harm.
+        # On cancellation, do not wait for an unresponsive store. The abandoned request does no harm.
         return await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._connection.threads)
 
     def _run_in_accepted_style(self, work: Callable[..., T], *arguments: Any) -> T:
-        """Run `work`, and again with the bucket in the host name if the store asks for that."""
+        """Run `work`, retrying with virtual-hosted addressing if the store rejects path-style addressing."""
         from botocore.exceptions import ClientError
 
         style = self._connection.style

@@ -1,4 +1,4 @@
-"""Limits how many backups, verifications and restores a node works on at a time, and with that their memory."""
+"""Limits how many backups, verifications and restores a node runs concurrently, to bound their memory use."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ _MOST_SLOTS = 4
 
 
 def count_slots(memory_bytes: int) -> int:
-    """Return the regular slots of a machine. An upload to S3 takes about 60 MiB, and a read less."""
+    """Return the number of regular slots for a machine. An upload to S3 takes about 60 MiB, and a read less."""
     return min(_MOST_SLOTS, max(1, memory_bytes // _BYTES_PER_SLOT))
 
 
 class Slots:
-    """`count` regular slots, and as many spare ones for work that has waited too long.
+    """A concurrency limit with `count` regular slots, and as many spare slots for work that has waited too long.
 
-    So a target that hangs, or one large volume, does not hold up all the others.
+    The spare slots keep a hanging target or one large volume from blocking all other work.
     """
 
     def __init__(self, count: int) -> None:
@@ -28,7 +28,7 @@ class Slots:
 
     @asynccontextmanager
     async def take(self, patience_s: float) -> AsyncIterator[None]:
-        """Hold a slot. After `patience_s` without a regular one, a spare one will do."""
+        """Hold a slot for the block. If no regular slot is free within `patience_s`, use a spare one."""
         async with AsyncExitStack() as stack:
             with trio.move_on_after(patience_s):
                 await stack.enter_async_context(self._regular)

@@ -20,7 +20,7 @@ class ObjectMissing(StoreError):
 
 
 class ObjectUnreadable(StoreError):
-    """A read failed in a way that may affect only this object: a bad sector, an archive tier, or its permissions."""
+    """A read failed for a reason that may affect only this object: a bad sector, an archive tier or permissions."""
 
 
 class DeletionRefused(StoreError):
@@ -28,16 +28,17 @@ class DeletionRefused(StoreError):
 
 
 class BackupStore(Protocol):
-    """The backups of one schedule. All methods raise StoreError."""
+    """Storage for the backups of one schedule. All methods raise StoreError."""
 
     async def stored(self) -> list[StoredBackup]:
-        """All backups, in any order."""
+        """List all stored backups, in any order."""
         ...
 
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
-        """Remove the remains of interrupted writes, as far as permissions allow.
+        """Delete the leftovers of interrupted writes, as far as permissions allow.
 
-        `names` are those last written. Writes whose names fail `is_own` may be those of others, and stay.
+        `names` are the most recently written names. Leftovers whose names fail `is_own` may belong to other writers,
+        and are kept.
         """
         ...
 
@@ -48,11 +49,11 @@ class BackupStore(Protocol):
     async def remove(self, name: str) -> None: ...
 
     async def remove_many(self, names: Sequence[str]) -> None:
-        """Remove objects with as few requests as possible. Those that do not exist are skipped."""
+        """Delete objects with as few requests as possible, skipping any that do not exist."""
         ...
 
     def read(self, name: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """The contents of a backup, in pieces. Entering the context raises ObjectMissing if it does not exist."""
+        """Stream a backup in chunks. Entering the context raises ObjectMissing if the backup does not exist."""
         ...
 
 

@@ -1,4 +1,4 @@
-"""Encrypts the pieces of a backup on their way to a store, and decrypts them on their way back."""
+"""Encrypts backups as they are streamed to a store, and decrypts them as they are read back."""
 
 from __future__ import annotations
 
@@ -15,20 +15,21 @@ from runtime.volumes.results import ArchiveRefused, BackupStoreFailed
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 Secret = bytes | sealing.Key | None
-"""A passphrase, or a key from it; None for backups without encryption."""
+"""A passphrase or a key derived from one; None for unencrypted backups."""
 
 
 class WritingKeys:
-    """The keys for new backups. A passphrase keeps its random salt while the daemon runs, so it is derived once.
+    """Provides the encryption keys for new backups.
 
-    Namespaces share no salts. Otherwise a fast backup would tell a user that another one has the same passphrase.
+    Each passphrase keeps one random salt while the daemon runs, so its key is derived only once. Namespaces never share
+    salts: otherwise a fast backup would reveal to a user that someone else has the same passphrase.
     """
 
     def __init__(self) -> None:
         self._salts: dict[tuple[str, bytes], bytes] = {}
 
     async def find(self, namespace: str, passphrase: bytes | None) -> sealing.Key | None:
-        """Return None without a passphrase. Raises StoreError."""
+        """Return the key for a namespace's passphrase, or None if there is no passphrase. Raises StoreError."""
         if passphrase is None:
             return None
         salt = self._salts.setdefault((namespace, passphrase), secrets.token_bytes(sealing.SALT_BYTES))
@@ -36,7 +37,10 @@ class WritingKeys:
 
 
 async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[bytes], key: sealing.Key | None) -> int:
-    """Store `pieces`, and return the stored size in bytes. Raises StoreError, and the errors of `pieces`."""
+    """Store the chunks from `pieces`, encrypted if `key` is given, and return the stored size in bytes.
+
+    Raises StoreError, or any error from the iterator.
+    """
     if key is not None:
         pieces = _SealedPieces(pieces, sealing.Sealer(key))
     return await store.write(name, pieces)
@@ -44,7 +48,10 @@ async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[byte
 
 @asynccontextmanager
 async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Yield the decrypted pieces. Raises StoreError at first; then BackupStoreFailed or ArchiveRefused."""
+    """Stream a stored backup, decrypting it if `secret` is given.
+
+    Opening the object raises StoreError. Later failures raise BackupStoreFailed or ArchiveRefused.
+    """
     async with store.read(name) as stored:
         if secret is None:
             yield _StoredPieces(stored)
@@ -54,7 +61,10 @@ async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIte
 
 
 async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.Key:
-    """Derive the key of an encrypted backup, for all objects with its salt. Raises as `read_stored`."""
+    """Derive the key of an encrypted backup, which also decrypts all objects with the same salt.
+
+    Raises the same errors as `read_stored`.
+    """
 
     def find(source: IO[bytes]) -> sealing.Key:
         if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
@@ -69,7 +79,7 @@ async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.
 
 
 class _StoredPieces(AsyncIterator[bytes]):
-    """The pieces of a stored backup, with the store's errors as BackupStoreFailed."""
+    """Iterates over a stored backup's chunks, translating StoreError into BackupStoreFailed."""
 
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces = pieces
@@ -82,7 +92,7 @@ class _StoredPieces(AsyncIterator[bytes]):
 
 
 class _SealedPieces(AsyncIterator[bytes]):
-    """Encrypts the pieces of an archive."""
+    """Iterates over an archive's chunks, encrypting them."""
 
     def __init__(self, pieces: AsyncIterator[bytes], sealer: sealing.Sealer) -> None:
         self._pieces = pieces
@@ -103,7 +113,7 @@ class _SealedPieces(AsyncIterator[bytes]):
 async def _unsealed(
     pieces: AsyncIterator[bytes], passphrase: bytes | sealing.Key
 ) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Decrypts the pieces of a sealed archive. Raises ArchiveRefused."""
+    """Decrypt the chunks of an encrypted archive. Raises ArchiveRefused."""
     source = cast(IO[bytes], ThreadReader(pieces))
 
     def check_magic() -> None:

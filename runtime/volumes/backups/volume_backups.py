@@ -1,4 +1,4 @@
-"""Makes, lists, verifies and restores the scheduled backups of this node's volumes."""
+"""Creates, lists, verifies and restores the scheduled backups of this node's volumes."""
 
 from __future__ import annotations
 
@@ -55,13 +55,13 @@ from runtime.volumes.thread_streams import ThreadReader
 log = structlog.get_logger()
 
 _HEADER_BYTES = 2048
-"""The headers and padding of a file in an archive."""
+"""Estimated size of one file's headers and padding in an archive."""
 _READ_PATIENCE_S = 5.0
-"""Short, because a person waits for a restore or a download."""
+"""How long a restore or download waits for a regular slot. It is short because a user is waiting."""
 
 
 class FinishedBackup(Struct, frozen=True, kw_only=True):
-    """The result of a successful backup. The fields are those of `EndBackup`."""
+    """The result of a successful backup. The fields have the same meaning as in `EndBackup`."""
 
     stored: str
     size_bytes: int
@@ -71,20 +71,26 @@ class FinishedBackup(Struct, frozen=True, kw_only=True):
 
 
 class SnapshotWitness(Protocol):
-    """Is told of the steps of one backup of a volume's files, if that reads a snapshot."""
+    """Observer that is notified when a snapshot-based backup has taken its snapshot, and when it is stored."""
 
     async def note_snapshot(self) -> None: ...
     def note_stored(self, number: int) -> None: ...
 
 
 class VolumeBackups:
-    """All methods raise VolumeError; `make` also raises StoreError.
+    """Creates, lists, verifies and restores the scheduled backups of this node's volumes.
 
-    `unseal` decrypts secrets that are sealed for the cluster's members. `urls` checks guarded S3 endpoints; by
-    default no address of a node is allowed. Without `commands`, schedules with a dump fail. `find_witness` is called
-    just before a backup begins to read. `slots` limits restores, and apart from them downloads; the runner limits
-    backups and verifications. `verify_archive` checks a schedule's WAL archive, and gets the function that checks one
-    of its backups.
+    All methods raise VolumeError; `make` also raises StoreError.
+
+    Args:
+        unseal: decrypts secrets that were encrypted for the cluster's members.
+        urls: validates the addresses of guarded S3 endpoints. By default, no node's address is allowed.
+        commands: runs dump commands. Without it, schedules with a dump fail.
+        find_witness: returns the observer for a backup. Called just before the backup starts reading.
+        slots: the concurrency limit for restores and, separately, for downloads. The runner limits backups and
+            verifications.
+        verify_archive: verifies a schedule's WAL archive. It receives a function that verifies one of the schedule's
+            backups.
     """
 
     def __init__(
@@ -110,7 +116,9 @@ class VolumeBackups:
         self._unseal = unseal
 
     async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: StderrTail | None = None) -> FinishedBackup:
-        """Make a backup. Only after it has succeeded, delete the expired ones. `stderr` gets that of a dump."""
+        """Create a backup, and delete expired backups only after it has succeeded. `stderr` collects a dump's
+        stderr.
+        """
         spec = schedule.spec
         stderr = stderr or StderrTail()
         source = await self._find_source(spec, stderr)
@@ -150,7 +158,7 @@ class VolumeBackups:
             else:
                 key = await find_key()
             name = name_for(replace(run, number=number), 0 if increment is None else increment.base)
-            # If the daemon was killed during this run, or during the last one, remains of that write may exist.
+            # If the daemon was killed during this run or the previous one, that write may have left partial data.
             await store.clear([name] if schedule.last is None else [name, name_for(schedule.last)], is_own)
             if increment is not None:
                 await increment.clear(is_own)
@@ -174,14 +182,14 @@ class VolumeBackups:
         try:
             known = backups_of(spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)])
             kept = set(known)
-            # The cluster's time, as in the names: by this node's clock, if it is wrong, all old backups may be expired.
+            # Use cluster time, as the names do. If this node's clock is wrong, all old backups might look expired.
             for old in expired(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
-                # Backups without a mark from a time when the clock was ahead look newer than this one.
+                # Never delete the new backup: unmarked backups from a time when the clock was ahead look newer than it.
                 if old.text != name:
                     await store.remove(old.text)
                     kept.remove(old)
                     deleted += 1
-            # A list that lacks the new backup may lack others, too, whose data would look unused.
+            # A listing that lacks the new backup may lack others too, whose data would then look unused.
             newest = next((each for each in kept if each.text == name), None)
             if newest is not None and any(each.base for each in known):
                 await increments.remove_unused(kept, newest)
@@ -199,24 +207,26 @@ class VolumeBackups:
         )
 
     async def _choose_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
-        """Return the number in the new backup's name, which is above that of the `last` stored one.
+        """Return the number for the new backup's name, which must be higher than that of the `last` stored backup.
 
-        A higher one than the cluster knows of means that its state went back, and with it this node's disk. The volume
-        then begins a new line, so that backups of its older data never take the place of the last with the newer.
+        A stored number that the cluster does not know means that the cluster state was rolled back, and this node's
+        disk with it. The volume then starts a new data lineage, so that backups of its older data never displace the
+        last backup of the newer data.
         """
         if last is None or last.number < run.number:
             return run.number
         if last.began_s == int(run.started_at_s):
-            return last.number  # This run has stored it before the daemon was killed.
+            return last.number  # This run stored that backup before the daemon was killed.
         if self._state().feature_level >= COMPARED_AGES:
             evidence = f"the cluster has no record of backup {last.text}, which may have newer data of {short(volume)}"
             await self._data.report_reversion(volume, evidence)
         return last.number + 1
 
     async def verify(self, schedule: str) -> StoredBackup:
-        """Read the newest backup to its end, decrypt it, and check its checksum and its structure.
+        """Read and decrypt the whole newest backup, and verify its checksum and structure.
 
-        For a database, first check all that restores from its WAL archive need. That also raises StoreError.
+        For a database, first verify everything that a restore from its WAL archive needs. That step may also raise
+        StoreError.
         """
         checked: set[str] = set()
 
@@ -238,7 +248,7 @@ class VolumeBackups:
                     raise BackupMissing("the target has no backup")
                 await check(stored[0].name)
             except VolumeError:
-                # A new backup may have taken its place meanwhile.
+                # A new backup may have replaced it in the meantime.
                 if (await self.stored(schedule))[:1] == stored[:1] and self._state().backup_schedules[
                     schedule
                 ] == known:
@@ -258,7 +268,7 @@ class VolumeBackups:
     async def _find_source(
         self, spec: BackupSpec, stderr: StderrTail
     ) -> Callable[..., AbstractAsyncContextManager[AsyncIterator[bytes]]]:
-        """Return what opens the contents of a new backup. For a dump, wait until its app runs."""
+        """Return a function that opens the contents of a new backup. For a dump, first wait until its app runs."""
         if spec.dump is None:
             return partial(self._data.backup, spec.volume, spec.compression)
         if self._commands is None:
@@ -267,9 +277,9 @@ class VolumeBackups:
         return partial(self._commands.dump, spec, task, stderr)
 
     async def stored(self, schedule: str) -> list[StoredBackup]:
-        """The stored backups of the schedule's volume, newest first.
+        """List the stored backups of the schedule's volume, newest first.
 
-        The first one is restored by default. So it is the schedule's own newest one, if it has made any.
+        The first entry is restored by default, so the schedule's own newest backup, if any, is moved to the front.
         """
         spec = self.find_spec(schedule)
         owner = self.mark_owner(self._state().backup_schedules[schedule])
@@ -285,7 +295,7 @@ class VolumeBackups:
         return measure_backups(names, sizes, data)
 
     async def restore(self, schedule: str, name: str, volume: str) -> ArrivedData:
-        """Replace the contents of `volume` on this node with backup `name`, or change nothing if that fails."""
+        """Replace the contents of `volume` on this node with backup `name`. On failure, nothing changes."""
         if (known := parse_name(name)) is not None and known.dump:
             raise ArchiveRefused(f"{name} is a dump, not an archive of files")
         async with self.read(schedule, name) as pieces:
@@ -293,13 +303,13 @@ class VolumeBackups:
 
     @asynccontextmanager
     async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """The contents of backup `name` for a restore, decrypted, in pieces."""
+        """Stream the decrypted contents of backup `name` for a restore."""
         async with self._restores.take(_READ_PATIENCE_S), self._read(schedule, name) as pieces:
             yield pieces
 
     @asynccontextmanager
     async def download(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """As `read`, for a client. A slow one holds up no restore."""
+        """Stream a backup to a client. Downloads have their own slots, so a slow client cannot delay a restore."""
         async with self._downloads.take(_READ_PATIENCE_S), self._read(schedule, name) as pieces:
             yield pieces
 
@@ -322,7 +332,10 @@ class VolumeBackups:
             raise BackupStoreFailed(str(error)) from error
 
     def mark_owner(self, schedule: BackupSchedule) -> str:
-        """Below feature level 4 names have no mark, because older nodes must find the backups."""
+        """Return the owner mark for the names of the schedule's backups.
+
+        It is empty below feature level 4, because older nodes must be able to find the backups.
+        """
         state = self._state()
         return owner_mark(state.cluster.id, schedule) if state.cluster is not None and records_copies(state) else ""
 
@@ -333,14 +346,14 @@ class VolumeBackups:
         return known.spec
 
     async def _expected_bytes(self, spec: BackupSpec) -> int:
-        """The size of a backup if nothing can be compressed; 0 for directories, which do not need to know it."""
+        """Estimate the uncompressed size of a backup. Return 0 for directory targets, which do not need it."""
         if not isinstance(spec.target, S3Target):
             return 0
         usage = await self._data.usage(spec.volume)
         return usage.size_bytes + usage.files * _HEADER_BYTES
 
     def open_store(self, spec: BackupSpec, expected_bytes: int = 0, *, folder: str = "") -> BackupStore:
-        """Return the schedule's place in its target, or a folder in that. Raises StoreError."""
+        """Return the schedule's store in its target, or the store of a subfolder. Raises StoreError."""
         target, place = spec.target, f"{word(spec.name)}/{folder}".removesuffix("/")
         if isinstance(target, S3Target):
             sealed = target.secret_key_sealed
@@ -353,7 +366,7 @@ class VolumeBackups:
         return Increments(self.open_store(spec), self.open_store(spec, expected_bytes, folder=DATA_FOLDER))
 
     def find_passphrase(self, spec: BackupSpec) -> bytes | None:
-        """Return None for a schedule that does not encrypt. Raises StoreError."""
+        """Return the schedule's decrypted passphrase, or None if it does not encrypt. Raises StoreError."""
         sealed = spec.passphrase_sealed
         return None if sealed is None else self._unseal_secret(sealed, "passphrase")
 
@@ -365,15 +378,18 @@ class VolumeBackups:
 
 
 async def _find_last(store: BackupStore, volume: str, owner: str) -> BackupName | None:
-    """Return the newest stored backup with the mark `owner`, as far as it is known."""
+    """Return the newest stored backup with the mark `owner`, or None if there is none or listing fails."""
     try:
         names = backups_of(volume, [stored.name for stored in await store.stored()])
     except StoreError:
-        return None  # A key may allow only writes. The pruning reports the error.
+        return None  # The access key may allow only writes. Pruning reports the error later.
     return next((name for name in names if owner and name.owner == owner), None)
 
 
 def _is_trusted(schedule: BackupSchedule, last: BackupName) -> bool:
-    """Whether no verification has failed since `last` began. A backup that builds on it would share the damage."""
+    """Return whether no verification has failed since `last` began.
+
+    An incremental backup that built on a damaged backup would share the damage.
+    """
     result = schedule.last_verification
     return result is None or not result.error or result.ended_at_s < last.began_s

@@ -1,13 +1,15 @@
-"""Fencing: stops the traffic of a writer that has lost its lease, so that a failover cannot cause split brain.
+"""Fencing for replicated volumes: blocks a writer's traffic when its lease expires, to prevent split brain.
 
-The kernel expires the lease, because the daemon may be frozen or dead by then. A renewal has three steps, and is safe
-wherever it stops: start a timer in the kernel, ask the leader, and let the packets follow that timer.
+The writer is the node whose containers write to a volume, and its mirrors hold the volume's replicas. A fence is a
+packet filter in a container's network namespace. The kernel expires the lease, because the daemon may be frozen or dead
+by then. A renewal has three steps, and is safe wherever it is interrupted: start a timer in the kernel, ask the leader,
+and tie the packet filter to that timer.
 
 plan       pure: which volumes a network needs a lease on, and what a grant allows
-networks   the steps of a renewal, and what is known of each fence; does nothing but through `interface`
-keeper     renews the leases, reports to the cluster, and holds starts back
-grants     who grants a renewal: the leader, else the mirrors, else an admin's `override`
-promises   a mirror's side of that
-interface  what is needed from the kernel
-kernel     implements it with nftables in the containers' own network namespaces; `rules` encodes them
+networks   the steps of a renewal, and the known state of each fence; acts only through `interface`
+keeper     renews the leases, reports to the cluster, and delays container starts
+grants     obtains a renewal from the leader, else from the mirrors, else from an admin's `override`
+promises   the mirror's side of a renewal without a leader
+interface  the kernel operations that fencing needs
+kernel     implements them with nftables in the containers' network namespaces; `rules` encodes the rules
 """

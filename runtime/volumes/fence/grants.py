@@ -1,4 +1,8 @@
-"""Gets a writer's leases: from the leader, else on the promises of its mirrors, else on an admin's order."""
+"""Obtains the leases that let this node keep serving its replicated volumes.
+
+The leader normally grants them. Without a leader, the volumes' mirrors can promise not to be promoted. As a last
+resort, an admin can override fencing.
+"""
 
 from __future__ import annotations
 
@@ -21,24 +25,28 @@ log = structlog.get_logger()
 
 _TIMEOUT_S = 3.0
 _LEADER_FIRST_S = 0.3
-"""How long the leader has before the mirrors are asked, too. After a stall, a lease may have only a second left."""
+"""The leader's head start before the mirrors are asked too. It is short because, after a stall, a lease may have only a
+second left.
+"""
 
 
 class Override(Protocol):
-    """An admin's order to serve without leases until a leader answers."""
+    """An admin's instruction to serve without leases until a leader responds."""
 
     def take(self) -> bool:
-        """Return whether there is such an order, and tell the admin that it is followed."""
+        """Return whether an override is in effect, and acknowledge it to the admin."""
 
     def end(self) -> None: ...
 
 
 class Grants:
-    """The callables raise VolumeError.
+    """Requests leases from the leader, falling back to the mirrors and then to an admin's override.
+
+    The callables raise VolumeError.
 
     Args:
-        ask_leader: sends a request for leases to the leader.
-        ask_mirror: sends a request for promises to a node, by its id.
+        ask_leader: sends a lease request to the leader.
+        ask_mirror: sends a request for promises to the node with the given ID.
         measure_lags: returns `LeaseRequest.lags`.
     """
 
@@ -58,11 +66,11 @@ class Grants:
         self._override = override
 
     async def get(self, plan: FencePlan, copies: dict[str, str], length_s: float) -> Mapping[str, float] | None:
-        """Return the seconds of each lease, as `LEASE` does; None if nobody has answered in time.
+        """Return each granted lease's length in seconds, as `LEASE` does, or None if nobody responded in time.
 
         Args:
             copies: as in `LeaseRequest`.
-            length_s: the length that is needed. Only the leader grants long leases.
+            length_s: the required lease length. Only the leader grants long leases.
         """
         lags, has_failed = self._measure_lags(), trio.Event()
         of_leader: Mapping[str, float] | None = None
@@ -98,8 +106,8 @@ class Grants:
         return promised or None
 
     async def _gather_promises(self, plan: FencePlan, lags: Mapping[str, Mapping[str, float]]) -> set[str]:
-        """Return the volumes of the groups for which all nodes that could be promoted have promised not to be."""
-        # A replica that has not caught up may lack a mirror.
+        """Return the volumes of the groups whose promotable nodes have all promised not to be promoted."""
+        # A stale cluster state may be missing a mirror.
         if not plan.is_current or plan.state.feature_level < WRITERS_STAY_UP:
             return set()
         groups = [each for each in plan.groups if each.failover is None and _keeps_bounds(each, lags.get(each.id, {}))]
@@ -108,7 +116,7 @@ class Grants:
         for group in groups:
             for node_id in awaited[group.id]:
                 epochs[node_id][group.id] = group.epoch
-        # Without a mirror, nobody could tell that the group is still this node's.
+        # Without a mirror, nobody can confirm that this node is still the group's writer.
         groups = [group for group in groups if awaited[group.id]]
 
         async def ask(node_id: str) -> None:
@@ -125,6 +133,6 @@ class Grants:
 
 
 def _keeps_bounds(group: VolumeGroup, lags: Mapping[str, float]) -> bool:
-    """Return whether a lease now would leave the group's `lag_bounds` true, which only a leader can lift."""
+    """Return whether a new lease would respect the group's `lag_bounds`, which only a leader can lift."""
     bounds = ((node_id, bound_s) for node_id, bound_s in group.lag_bounds.items() if node_id in group.mirror_ids)
     return all(lags.get(node_id, math.inf) + RENEW_S <= bound_s for node_id, bound_s in bounds)

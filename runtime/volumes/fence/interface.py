@@ -1,4 +1,7 @@
-"""What the keeper of the fences needs from the kernel. All methods block briefly, and raise FenceError."""
+"""The kernel operations needed to fence a volume writer, that is, to block its traffic without a lease.
+
+All methods block briefly, and raise FenceError.
+"""
 
 from __future__ import annotations
 
@@ -10,22 +13,22 @@ from runtime.engine.base import ContainerState
 
 
 class FenceError(Exception):
-    """A fence cannot be read or changed. The text is for users."""
+    """A fence cannot be read or changed. The message is shown to users."""
 
 
 class Timer(Struct, frozen=True):
-    """A timer that runs in the kernel. `ends_at_s` is its end in Unix seconds."""
+    """A lease timer running in the kernel. `ends_at_s` is its expiry in Unix seconds."""
 
     number: int
     ends_at_s: float
 
 
 class Enforced(Struct, frozen=True):
-    """A fence as the kernel has it.
+    """The state of a fence, as read from the kernel.
 
     Attributes:
-        volumes: the engine's names of the volumes that it needs a lease on. Without any, all packets pass.
-        rest_s: how long it stays open at most.
+        volumes: the engine names of the volumes that the fence needs a lease on. If empty, all packets pass.
+        rest_s: the maximum remaining time for which packets pass.
     """
 
     volumes: frozenset[str] = frozenset()
@@ -33,30 +36,30 @@ class Enforced(Struct, frozen=True):
 
 
 class Fence(Protocol):
-    """The fence of one network, which outlives the daemon. Each change happens as a whole, or not at all."""
+    """The packet filter of one network namespace. It outlives the daemon, and each change is atomic."""
 
     def read(self) -> Enforced:
-        """Return what the kernel enforces."""
+        """Return the fence's current state in the kernel."""
 
     def start_timer(self, length_s: float) -> Timer:
-        """Start another timer. It has no effect on packets yet."""
+        """Start an additional timer. It does not affect packets until it is passed to `enforce`."""
 
     def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
-        """Pass packets only while `timer` runs, and none if it is None. Remember `volumes`."""
+        """Let packets pass only while `timer` runs, or block all if it is None. Store `volumes` with the fence."""
 
     def lift(self) -> None:
-        """Pass all packets, and forget the volumes."""
+        """Remove the fence, so that all packets pass and its volumes are forgotten."""
 
     def release(self) -> None:
-        """Give up the access to the fence, which stays as it is."""
+        """Close the handle to the fence, leaving the fence itself in place."""
 
 
 class Kernel(Protocol):
     def check(self) -> None:
-        """Raise FenceError if this machine cannot have fences."""
+        """Raise FenceError if this machine does not support fences."""
 
     def locate(self, container: ContainerState) -> int:
-        """Return a number for the network of a running container. It is not reused until its fence is released."""
+        """Return an ID for a running container's network. The ID is not reused until its fence is released."""
 
     def open(self, container: ContainerState, network: int) -> Fence:
-        """Return the fence of the network that `locate` has found for the container."""
+        """Open the fence of the container's network, which `locate` has identified as `network`."""

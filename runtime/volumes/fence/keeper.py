@@ -1,4 +1,8 @@
-"""Renews the leases of this node's fenced replicas, tells the cluster about the fences, and holds starts back."""
+"""Maintains the fences of this node's replicas that write to replicated volumes.
+
+A fence blocks a replica's network traffic when the lease on its volumes expires. This module renews the leases, reports
+to the cluster whether the fences are armed, and delays container starts until their fence is in place.
+"""
 
 from __future__ import annotations
 
@@ -36,20 +40,22 @@ log = structlog.get_logger()
 
 _RETRY_S = 0.2
 _LAG_AT_STOP_S = 15.0
-"""What a long lease leaves of `max_loss`, for the lag at the daemon's stop and for an election."""
+"""The part of `max_loss` that a long lease reserves for replication lag when the daemon stops, and for an election."""
 _LIST_TIMEOUT_S = 10.0
 _EXTEND_TIMEOUT_S = 5.0
 _CHECK_AGAIN_S = 60.0
 _LASTING_S = 2.0
-"""A container that has just exited cannot be fenced either, so only a problem that lasts this long is reported."""
+"""Minimum duration of a problem before it is reported, since a container that has just exited cannot be fenced
+either.
+"""
 _SETTLE_S = 5.0
-"""After a pause, connections need some time to send again what was dropped."""
+"""How long connections need, after a fence reopens, to retransmit the dropped packets."""
 _SEARCHES = 3
-"""How often an earlier daemon's fences are looked for while that fails for some container."""
+"""Maximum attempts to find an earlier daemon's fences while the search fails for some container."""
 
 
 class Replicas(Protocol):
-    """The agent."""
+    """The interface to the node's agent, which runs the containers."""
 
     @property
     def running(self) -> Mapping[str, ContainerState]: ...
@@ -58,12 +64,12 @@ class Replicas(Protocol):
 
 
 class FenceKeeper(Fences):
-    """Keeps the fences of one node. It does nothing on a node without volumes in its pool.
+    """Maintains one node's fences and renews their leases. Idle on a node with no volumes in its storage pool.
 
     Args:
-        caught_up: returns once the replica has caught up with a leader since the daemon's start.
-        reset_clients: ends this machine's connections to its writers that copies have replaced.
-        obstacle: why this node's engine allows no fences; "" if it does.
+        caught_up: returns once the local cluster state has caught up with a leader since the daemon started.
+        reset_clients: resets this machine's connections to local writers that a failover has replaced.
+        obstacle: why this node's engine does not support fences; "" if it does.
     """
 
     def __init__(
@@ -101,16 +107,16 @@ class FenceKeeper(Fences):
         self._is_current = self._is_stopping = False
         self._length_s = LEASE_S
         self._closed: set[str] = set()
-        # By container, the volumes of the starts under way.
+        # The volumes of the container starts in progress, by container.
         self._starts: dict[str, frozenset[str]] = {}
         self._unfenced_starts: dict[str, frozenset[str]] = {}
-        # The volumes of containers that the survey under way may miss.
+        # The volumes of containers that the scan in progress may miss.
         self._missed: set[str] | None = None
         # The groups that a report of this daemon has armed, or may yet arm.
         self._confirmed: set[str] = set()
         self._problems_since_s: dict[str, float] = {}
         self._plan: FencePlan | None = None
-        # What the last complete survey was about.
+        # The inputs of the last complete scan.
         self._surveyed: object = None
 
     def _make_plan(self) -> FencePlan:
@@ -119,7 +125,7 @@ class FenceKeeper(Fences):
         return self._plan
 
     async def run(self, replicas: Replicas) -> None:
-        """Run until cancelled. The fences stay, and close when their leases end."""
+        """Run until cancelled. The fences stay in place afterwards, and close when their leases expire."""
         self._replicas = replicas
         try:
             async with trio.open_nursery() as nursery:
@@ -145,7 +151,7 @@ class FenceKeeper(Fences):
             await trio.sleep_until(began_at_s + (RENEW_S if is_answered else _RETRY_S))
 
     async def _renew(self) -> bool:
-        """Renew all leases once, and return whether anybody has answered."""
+        """Renew all leases once, and return whether anybody responded."""
         self._show()
         async with self._changing:
             renewal = await trio.to_thread.run_sync(self._networks.begin, self._length_s, trio.current_time())
@@ -162,7 +168,7 @@ class FenceKeeper(Fences):
         self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_closed(now_s)}
         for task_id in sorted(self._closed - before):
             log.warning("replica_fenced", task=task_id, reason="the lease on its volumes has expired")
-        # An old writer's fence ends with its containers, which must not read as if it had opened.
+        # An old writer's fence disappears with its containers, which must not be logged as a reopening.
         for task_id in sorted((before - self._closed) & {each.task_id for each in self._networks.by_number.values()}):
             log.info("replica_no_longer_fenced", task=task_id)
         for task_id in before | self._closed:
@@ -175,9 +181,10 @@ class FenceKeeper(Fences):
         return any(each.is_closed(now_s) or each.reopened_at_s + _SETTLE_S >= since_s for each in networks)
 
     async def extend(self, length_s: float) -> None:
-        """Get leases of `length_s`, because the daemon is about to restart. The next daemon shortens them.
+        """Extend the leases to `length_s` because the daemon is about to restart. The next daemon shortens them.
 
-        Nothing is copied without a daemon. So they end in time for a copy to take over within `max_loss`.
+        Nothing is replicated while the daemon is down, so the length is capped to let a mirror take over within
+        `max_loss`.
         """
         state = self._fsm.state
         losses_s = (
@@ -205,13 +212,13 @@ class FenceKeeper(Fences):
         while True:
             groups, copies = self._fsm.state.volume_groups, self._fsm.state.live_copies
             is_needed = await self._follow(self._make_plan())
-            # A plan would keep a whole state in memory, for as long as no volume changes.
+            # Drop an unneeded plan, or it would keep a whole cluster state in memory until a volume changes.
             self._plan = self._plan if is_needed else None
             with trio.move_on_after(RENEW_S if is_needed else float("inf")):
                 await self._fsm.wait_for_change(volume_groups=groups, live_copies=copies)
 
     async def _follow(self, plan: FencePlan) -> bool:
-        """Survey and report if anything has changed. Return whether this node has or needs fences."""
+        """Scan the networks and report if anything has changed. Return whether this node has or needs fences."""
         if not (plan.groups or self._networks.by_number or (self._searches and plan.copies)):
             self._containers, self._surveyed = (), None
             self._confirmed.clear()
@@ -226,7 +233,7 @@ class FenceKeeper(Fences):
         return True
 
     def _list_watched(self, plan: FencePlan) -> set[tuple[str, int | None]]:
-        """Return the engine's ids and the pids of the running containers that have or need a fence."""
+        """Return the engine IDs and PIDs of the running containers that have or need a fence."""
         known = {network.task_id for network in self._networks.by_number.values()}
         return {
             (container.engine_id, container.pid)
@@ -235,7 +242,7 @@ class FenceKeeper(Fences):
         }
 
     def _has_news(self, plan: FencePlan) -> bool:
-        """Return whether a group may have another state than the cluster knows."""
+        """Return whether any group's fence state may differ from what the cluster has recorded."""
         if plan.groups and trio.current_time() >= self._check_at_s:
             return True
         for group in plan.groups:
@@ -253,7 +260,7 @@ class FenceKeeper(Fences):
         return self._obstacle or plan.explain_group(group) or self._networks.find_problem(volumes)
 
     async def _survey(self) -> bool:
-        """Find the networks that need fences. Return False if the engine did not answer, or was not checked yet."""
+        """Scan for networks that need fences. Return False if the engine did not respond or is not checked yet."""
         async with self._surveying:
             if self._make_plan().groups and trio.current_time() >= self._check_at_s:
                 with trio.move_on_after(_LIST_TIMEOUT_S):
@@ -299,7 +306,7 @@ class FenceKeeper(Fences):
     # -- reports
 
     async def _survey_and_report(self, plan: FencePlan) -> bool:
-        """Do `_survey`, and report on the groups of `plan`. Starts that begin from now on see these groups, too."""
+        """Run `_survey`, and report on the groups of `plan`. Container starts from now on also see these groups."""
         self._missed = missed = set[str]().union(*self._unfenced_starts.values())
         try:
             is_listed = await self._survey()
@@ -317,7 +324,7 @@ class FenceKeeper(Fences):
         return is_listed
 
     async def _report(self, plan: FencePlan, group: VolumeGroup, *, is_complete: bool) -> None:
-        """Report a change of the group's fence. `is_complete`: whether all its running containers are known."""
+        """Report any change to the group's fence. `is_complete` says whether all its running containers are known."""
         now_s, problem = trio.current_time(), self._find_problem(plan, group)
         is_news = not self._is_reported(group, problem)
         if problem and is_news:
@@ -337,8 +344,9 @@ class FenceKeeper(Fences):
     # -- starts and stops
 
     async def before_stop(self, task_id: str) -> None:
-        # A failover takes the writer's tasks out of the state. When a container ends, Docker deletes the entries of
-        # connection tracking for its address, and nobody would find the clients that its fence has left waiting.
+        # A failover removes the writer's tasks from the state. Reset their clients before the container stops: Docker
+        # then deletes the connection tracking entries for its address, and the clients that its fence left waiting
+        # could no longer be found.
         if labels.replica_of(task_id) not in self._fsm.state.tasks:
             await self._reset_clients()
 
@@ -369,7 +377,10 @@ class FenceKeeper(Fences):
             self._unfenced_starts.pop(task_id, None)
 
     async def _announce_server(self, replica: str) -> None:
-        """Record that a database's new server may commit without its standby. Raises NetworkNotReady."""
+        """Record in the cluster that a database's new server may commit without its standby.
+
+        Raises NetworkNotReady if that fails.
+        """
         task = self._fsm.state.tasks.get(replica)
         if task is not None and must_announce_start(self._fsm.state, task):
             attempt = await try_command(self._proposer, UnconfirmWalStream(task.app, self._node_id))
@@ -377,7 +388,10 @@ class FenceKeeper(Fences):
                 raise NetworkNotReady(f"waits for the leader to record the database's new server: {attempt.problem}")
 
     async def _admit(self, engine_id: str, spec: AppSpec, volumes: frozenset[str]) -> bool:
-        """Return whether the container starts behind an open fence. Raises NetworkNotReady if it must, but cannot."""
+        """Return whether the container will start behind an open fence.
+
+        Raises NetworkNotReady if it needs one that is not available yet.
+        """
         if not self._list_groups(volumes):
             return False
         problem = self._obstacle or (f"the replica {reason}" if (reason := explain_unfenceable(spec)) else "")

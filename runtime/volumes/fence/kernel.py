@@ -1,4 +1,4 @@
-"""Implements the fences with nftables in the containers' network namespaces."""
+"""Implements fences, which block a volume writer's traffic, with nftables in container network namespaces."""
 
 from __future__ import annotations
 
@@ -23,11 +23,14 @@ _NUMBERS = 2**32
 
 
 class NftFence:
-    """A `Fence`. `kernel` is a socket to the nftables of its namespace, which exists for as long as the socket does."""
+    """A `Fence` implemented with nftables.
+
+    `kernel` is a netlink socket in the fence's network namespace, and keeps that namespace alive.
+    """
 
     def __init__(self, kernel: socket.socket) -> None:
         self._kernel = kernel
-        # A timer with the number of an earlier daemon's last one would be taken for it.
+        # Start at a random number, so that a new timer is not mistaken for an earlier daemon's last timer.
         self._number = secrets.randbelow(_NUMBERS)
 
     def read(self) -> Enforced:
@@ -58,7 +61,7 @@ class NftFence:
 
 
 class LinuxKernel:
-    """A `Kernel`."""
+    """The Linux implementation of `Kernel`."""
 
     def check(self) -> None:
         with _translated(), closing(in_new_network(netlink.open_socket)) as kernel:
@@ -72,7 +75,7 @@ class LinuxKernel:
             with _translated(FileNotFoundError, ProcessLookupError):
                 network = _identify_network(process)
                 parent = (process / "stat").read_bytes().rpartition(b")")[2].split()[1].decode()
-                # The pid may be of another machine or pid namespace, or may have been given to another process.
+                # The PID may belong to another machine or PID namespace, or may have been reused.
                 if container.engine_id.encode() not in (process / "cgroup").read_bytes():
                     raise unseen
                 if network in (_identify_network(_THREAD), _identify_network(Path("/proc", parent))):

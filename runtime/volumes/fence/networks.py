@@ -1,7 +1,8 @@
-"""Finds the networks that need fences, and takes the steps of a renewal.
+"""Finds the container networks that need fences, and performs the steps of a lease renewal.
 
-Nothing here has an effect or reads a clock but through the `Kernel`, so it can run in a simulation. The methods block,
-and must be called one at a time. Times are those of any monotonic clock.
+A fence blocks a replica's traffic when the lease on its volumes expires. All side effects and clock reads go through
+the `Kernel`, so this code can run in a simulation. The methods block, and must be called one at a time. Times may come
+from any monotonic clock.
 """
 
 from __future__ import annotations
@@ -22,14 +23,15 @@ from runtime.volumes.uses import ALIVE
 
 
 class Network(Struct, frozen=True, kw_only=True):
-    """The network of a replica, and its fence.
+    """A replica's network namespace and its fence.
 
     Attributes:
-        engine_ids: the containers that run in it.
-        needed: the engine's names of the volumes that it needs a lease on; `enforced` are those of its fence.
-        open_until_s: the end of its lease.
-        reopened_at_s: when a lease last ended a pause of its traffic.
-        lease_s: the length of the lease that this daemon has last written; None while the fence is an earlier one's.
+        engine_ids: the containers that run in the network.
+        needed: the engine names of the volumes that it needs a lease on. `enforced` lists the volumes that its fence
+            currently covers.
+        open_until_s: when its lease expires.
+        reopened_at_s: when a new lease last unblocked its traffic.
+        lease_s: the length of the last lease that this daemon wrote; None while the fence is from an earlier daemon.
         problem: why the last step of a renewal failed.
     """
 
@@ -48,7 +50,7 @@ class Network(Struct, frozen=True, kw_only=True):
 
 
 class Renewal(Struct, frozen=True):
-    """Timers of `length_s` that were started after `began_at_s`, by network."""
+    """A lease renewal in progress: one timer of `length_s` per network, each started after `began_at_s`."""
 
     began_at_s: float
     length_s: float
@@ -56,18 +58,18 @@ class Renewal(Struct, frozen=True):
 
 
 class Failure(Struct, frozen=True):
-    """Why a replica's network was not found or its fence not lifted. `needed`: as in `Network`."""
+    """Why a replica's network could not be found, or its fence not lifted. `needed` is as in `Network`."""
 
     needed: frozenset[str]
     problem: str
 
 
 class Networks:
-    """The networks of one node. The attributes are replaced as a whole, so other threads may read them.
+    """Tracks the fenced networks of one node. Attributes are replaced atomically, so other threads may read them.
 
     Attributes:
         by_number: the networks that have or need a fence.
-        failures: those of the last `follow`, by task id.
+        failures: the failures from the last call of `follow`, by task ID.
     """
 
     def __init__(self, kernel: Kernel) -> None:
@@ -84,12 +86,12 @@ class Networks:
         *,
         searches: bool,
     ) -> None:
-        """Find out what each network needs, and lift the fences that need nothing. New ones come with a renewal.
+        """Determine which leases each network needs, and lift unneeded fences. New fences are created by a renewal.
 
         Args:
-            containers: all of this node.
-            starting: by task id, the fenced volumes of containers that are about to start.
-            searches: also look for fences that the plan does not explain, which an earlier daemon has left.
+            containers: all containers on this node.
+            starting: the fenced volumes of containers that are about to start, by task ID.
+            searches: whether to also look for fences that are not in the plan, left by an earlier daemon.
         """
         replicas: dict[str, list[ContainerState]] = {}
         for container in containers:
@@ -130,7 +132,7 @@ class Networks:
             opened[number].fence.release()
 
     def _open(self, container: ContainerState, task_id: str, opened: dict[int, Network], now_s: float) -> int:
-        """Return the number of the container's network, which is in `opened` afterwards."""
+        """Return the ID of the container's network, adding the network to `opened` if necessary."""
         number = self._kernel.locate(container)
         if number not in opened:
             fence = self._kernel.open(container, number)
@@ -144,7 +146,7 @@ class Networks:
         return number
 
     def begin(self, length_s: float, now_s: float) -> Renewal:
-        """Start a timer in each network. The leader must be asked only after this has returned."""
+        """Start a renewal by starting a timer in each network. Ask the leader only after this has returned."""
         timers, networks = {}, dict(self.by_number)
         for number, network in self.by_number.items():
             try:
@@ -156,10 +158,10 @@ class Networks:
         return Renewal(now_s, length_s, timers)
 
     def finish(self, renewal: Renewal, grants: Mapping[str, float], armed: frozenset[str], now_s: float) -> None:
-        """Let the networks that the leader's answer covers follow their new timers. Without one, `grants` is empty.
+        """Switch the networks that `grants` covers to their new timers. `grants` is empty if nobody responded.
 
-        The others keep the rest of their leases. One that has no fence yet is closed only for the sake of `armed`
-        volumes, so that arming does not pause its traffic.
+        Other networks keep the rest of their leases. A network that has no fence yet is closed only if it mounts
+        `armed` volumes, so that arming a fence does not interrupt its traffic.
         """
         networks = dict(self.by_number)
         for number, timer in renewal.timers.items():
@@ -186,7 +188,7 @@ class Networks:
         self.by_number = networks
 
     def find_problem(self, volumes: frozenset[str]) -> str:
-        """Return why a replica with one of these volumes cannot be fenced; "" if none is known."""
+        """Return why a replica with one of these volumes cannot be fenced, or "" if no problem is known."""
         known: list[Failure | Network] = [*self.failures.values(), *self.by_number.values()]
         return next((each.problem for each in known if each.problem and each.needed & volumes), "")
 
@@ -198,7 +200,7 @@ class Networks:
         )
 
     def release(self) -> None:
-        """Forget all networks. Their fences stay."""
+        """Close the handles to all networks, leaving their fences in place."""
         networks, self.by_number, self.failures = self.by_number, {}, {}
         for network in networks.values():
             network.fence.release()

@@ -1,6 +1,7 @@
-"""An admin's order that this node's writers serve without leases, as files in the data directory.
+"""An admin's override that lets this node's volume writers serve without leases.
 
-It must work without a leader, and so without the API's writes. The order ends when a leader answers.
+It must work without a leader, when the API cannot write, so it is stored as files in the data directory. The override
+ends when a leader responds.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ log = structlog.get_logger()
 
 
 class OverrideFile:
-    """An `Override`. The admin's command creates `asked`, and the daemon renames it to `taken` when it follows."""
+    """A file-based `Override`.
+
+    The admin's command creates the file `asked`, and the daemon acknowledges it by renaming it to `taken`.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self.asked = data_dir / "unfence-asked"

@@ -1,6 +1,7 @@
-"""Decides which volumes a replica's network needs a lease on. Pure.
+"""Decides which volumes a replica's network needs a lease on before its fence lets traffic pass.
 
-Volumes are given by the engine's names of their copies, since a lease is for one copy and not for its successors.
+Volumes are identified by the engine names of their copies, because a lease covers one copy and not its successors. This
+module does no I/O.
 """
 
 from __future__ import annotations
@@ -19,18 +20,18 @@ _PLAIN_RUNTIMES = ("runc", "crun", "youki", "nvidia")
 
 
 class FencePlan:
-    """What one state asks of a node.
+    """The fencing requirements that one cluster state places on a node.
 
     Args:
-        is_current: whether the replica has caught up with a leader since the daemon's start. Before that, it may be
-            older than the fences in the kernel.
+        is_current: whether the local cluster state has caught up with a leader since the daemon started. Until then, it
+            may be older than the fences in the kernel.
 
     Attributes:
-        groups: the node's groups with a fence.
-        copies: the volume of each live copy in the node's pool.
-        fenced: those of `copies` that need a lease.
-        armed: those of `fenced` that must not serve without one even for a moment.
-        released: those of `copies` that are known to need none.
+        groups: the node's volume groups that have a fence.
+        copies: maps each live copy in the node's pool to its volume.
+        fenced: the copies that need a lease.
+        armed: the fenced copies that must never serve without a lease, even briefly.
+        released: the copies that are known to need no lease.
     """
 
     def __init__(self, state: State, node_id: str, *, is_current: bool) -> None:
@@ -47,12 +48,12 @@ class FencePlan:
         self.released = frozenset(self.copies.keys() - self.fenced - failing if is_current else ())
 
     def select_fenced(self, volumes: Iterable[str]) -> frozenset[str]:
-        """Return the copies that need a lease, for volumes by their names in the cluster."""
+        """Return the copies that need a lease among `volumes`, which are given by their cluster names."""
         copies = (find_live_copy(self.state, name, self._node_id) for name in volumes)
         return self.fenced.intersection(copy.engine_name for copy in copies if copy is not None)
 
     def map_tasks(self) -> dict[str, frozenset[str]]:
-        """Return, by task id, the copies that need a lease among those that any container of the task is to mount."""
+        """Return the copies that need a lease and that each task's containers will mount, by task ID."""
         planned: dict[str, frozenset[str]] = {}
         for name in self.fenced:
             for task in self.state.list_volume_users(self.copies[name]):
@@ -62,24 +63,26 @@ class FencePlan:
     def choose(self, *, enforced: frozenset[str], mounted: frozenset[str], planned: frozenset[str]) -> frozenset[str]:
         """Return the copies that a network needs a lease on.
 
-        A copy that the state does not know stays among them, and never gets a lease: another node has taken over.
+        An enforced copy that the state no longer knows stays in the result and never gets a lease, because another node
+        has taken over.
 
         Args:
-            enforced: those that its fence has now.
-            mounted: all that its running containers mount.
-            planned: the fenced ones that its containers are to mount.
+            enforced: the copies that the network's fence currently covers.
+            mounted: all copies that its running containers mount.
+            planned: the fenced copies that its containers will mount.
         """
         kept = enforced - self.released
         if planned and self.is_current:
-            # A holder outlives the container that had the volume's data from before a restore.
+            # The container that holds the network outlives the one that mounted the volume's data from before a
+            # restore.
             kept &= mounted | self.fenced
         return kept | planned | (mounted & self.fenced)
 
     def explain_group(self, group: VolumeGroup) -> str:
-        """Return why the state rules out that a group is armed; "" if it does not."""
+        """Return why the cluster state prevents the group's fence from being armed, or "" if nothing does."""
         if outside := [name for name in group.volumes if not is_in_pool(self.state, name)]:
             return f"volume {short(outside[0])!r} is not in the storage pool yet"
-        # Later tasks that no fence holds do not start until the leader has turned the fence off.
+        # Once armed, new tasks that cannot be fenced do not start until the leader has turned the fence off.
         for task in () if group.fence == "armed" else list_group_tasks(self.state, group):
             if not task.is_ended_attempt and (reason := explain_unfenceable(self.state.resolve_spec(task))):
                 return f"{task.id} {reason}"
@@ -87,7 +90,7 @@ class FencePlan:
 
 
 def expects_fence(state: State, volume: str) -> bool:
-    """Return whether a volume has a fence, or its policy asks for one that the leader has not ordered yet."""
+    """Return whether a volume has a fence, or its policy requires one that the leader has not set up yet."""
     group, policy = find_group(state, volume), state.volume_policies.get(volume)
     if group is not None:
         return group.fence != "off"
@@ -95,11 +98,11 @@ def expects_fence(state: State, volume: str) -> bool:
 
 
 def check_runtime(runtime: str) -> None:
-    """Raise FenceError unless containers use the host's network stack. Those of gVisor and Kata have their own."""
+    """Raise FenceError unless the runtime uses the host kernel's network stack, unlike gVisor and Kata."""
     if runtime and not any(name in runtime for name in _PLAIN_RUNTIMES):
         raise FenceError(f"the engine's runtime {runtime!r} may bypass the kernel's packet filter")
 
 
 def is_granted(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:
-    """Return whether the leader's answer covers a timer of `length_s` that was started before the request."""
+    """Return whether `grants` covers all `needed` copies for a timer of `length_s` started before the request."""
     return all(grants.get(name, 0.0) >= length_s for name in needed)

@@ -1,8 +1,8 @@
-"""A mirror's promises not to be promoted, on which its writer serves while no leader renews the lease.
+"""Lets a volume's writer keep serving without a leader, on its mirrors' promises not to be promoted.
 
-A writer needs the promise of every node that could take its place. A mirror gives none once it knows of a failover, and
-lets itself be promoted only when its last promise has ended. So two writers stay impossible without a majority. The
-idea is that of Patroni's failsafe mode.
+A writer needs a promise from every node that could replace it. A mirror makes no promise once it knows of a failover,
+and accepts promotion only after its last promise has expired. Two writers are therefore impossible even without a
+majority. The idea comes from Patroni's failsafe mode.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ _LENGTH_S = LEASE_S * CLOCK_RATIO
 
 
 class Promises:
-    """Serves the calls that promises concern. `report` and `prepare` handle MIRROR_STATUS and PREPARE otherwise."""
+    """Serves a mirror's PROMISE calls, and enforces its promises in MIRROR_STATUS and PREPARE.
+
+    `report` and `prepare` do the remaining work of those two services.
+    """
 
     def __init__(
         self,
@@ -46,20 +49,23 @@ class Promises:
         self._report_rounds = report
         self._prepare_rounds = prepare
         self._is_current = False
-        # The previous daemon may have promised in its last moment.
+        # The previous daemon may have made a promise just before it stopped.
         self._inherited_until_s = trio.current_time() + _LENGTH_S
         self._until_s: dict[str, float] = {}
-        """By the key of a volume, which it keeps when its group is formed anew."""
+        """When each promise expires, by volume key. A volume keeps its key when its group is re-created."""
         nodes.serve(PROMISE, self._promise)
         nodes.serve(MIRROR_STATUS, self._report)
         nodes.serve(PREPARE, self._prepare)
 
     def begin(self) -> None:
-        """Note that the replica has caught up. Before, it may lack a failover that the previous daemon has served."""
+        """Start making promises, now that the local cluster state has caught up.
+
+        A stale state might lack a failover that the previous daemon took part in.
+        """
         self._is_current = True
 
     def is_following(self, group_id: str, epoch: int) -> bool:
-        """Return whether no failover of the group can have used a round of this node yet."""
+        """Return whether it is certain that no failover of the group has used this node's replicated data yet."""
         group = self._get_state().volume_groups.get(group_id)
         return self._is_current and group is not None and group.epoch == epoch and group.failover is None
 

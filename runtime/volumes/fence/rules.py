@@ -1,7 +1,7 @@
-"""Encodes a fence as netlink messages to nftables, and decodes it (linux/netfilter/nf_tables.h). Pure.
+"""Encodes and decodes a fence, a packet filter that enforces a volume lease, as nftables netlink messages.
 
-The table is in the replica's own network namespace. So it needs no addresses, covers every path, ends with the
-namespace, and no firewall of the host can flush it. In the words of nft:
+The table is in the replica's own network namespace. It therefore needs no addresses, covers every path, disappears with
+the namespace, and cannot be flushed by a firewall on the host. In nft syntax:
 
     table inet hivemind_fence {
         set timers { type mark; flags timeout; elements = { 7 timeout 10s, 8 timeout 10s } }
@@ -14,8 +14,10 @@ namespace, and no firewall of the host can flush it. In the words of nft:
         chain outbound { the same, for postrouting and oif }
     }
 
-A lease ends by the first of two clocks. The element's timeout ignores a wall clock that is set back, and the wall clock
-also counts the time in which the machine was suspended.
+A lease expires as soon as either of two clocks says so. The set element's timeout is unaffected by a wall clock that is
+set back, and the wall clock also counts time during which the machine was suspended.
+
+This module does no I/O. Source: linux/netfilter/nf_tables.h.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ _HAS_TIMEOUTS, _MARK_TYPE = 0x10, 19
 _MARK, _INPUT_LINK, _OUTPUT_LINK, _TIME_NS = 3, 4, 5, 30
 """Keys of the expression `meta`."""
 _CHAINS = (("inbound", 0, _INPUT_LINK), ("outbound", 4, _OUTPUT_LINK))
-"""The name, the hook, and the key of the link at that hook."""
+"""Each chain's name, its hook, and the `meta` key of the network interface at that hook."""
 _PRIORITY = -450
 _LOOPBACK = 1
 _DROP, _ACCEPT = 0, 1
@@ -53,7 +55,7 @@ GET_RULES = request(_GET_RULE, _INET, _IN_TABLE)
 
 
 def encode_timer(timer: Timer, length_s: float) -> bytes:
-    """Return the transaction that starts a timer. It fails if one with that number runs."""
+    """Return the transaction that starts a timer. It fails if a timer with that number is already running."""
     key = nested(1, attribute(1, struct.pack("=I", timer.number)))
     element = nested(1, key, attribute(4, _TIME.pack(max(1, int(length_s * 1000)))))
     return encode_batch(
@@ -62,7 +64,7 @@ def encode_timer(timer: Timer, length_s: float) -> bytes:
 
 
 def encode_fence(volumes: frozenset[str], timer: Timer | None, before: frozenset[str]) -> bytes:
-    """Return the transaction for `Fence.enforce`. `before` are the volumes that the kernel has now."""
+    """Return the transaction for `Fence.enforce`. `before` holds the volumes currently in the kernel's fence."""
     changes = [*_add_table(), _change(_DELETE_RULE, 0)]
     changes += (_change(_DELETE_CHAIN, 0, text(3, _VOLUME + name)) for name in sorted(before - volumes))
     changes += (_change(_NEW_CHAIN, _CREATE, text(3, _VOLUME + name)) for name in sorted(volumes - before))
@@ -82,13 +84,13 @@ def encode_removal() -> bytes:
 
 
 def decode_volumes(chains: Iterable[bytes]) -> frozenset[str]:
-    """Return the volumes in the answers to `GET_CHAINS`."""
+    """Return the fence's volumes from the responses to `GET_CHAINS`."""
     names = (chain[3].rstrip(b"\0").decode(errors="replace") for chain in _decode_own(chains))
     return frozenset(name.removeprefix(_VOLUME) for name in names if name.startswith(_VOLUME))
 
 
 def decode_end(rules: Iterable[bytes]) -> float:
-    """Return the end of the lease in the answers to `GET_RULES`, in Unix seconds; 0 if there is no lease."""
+    """Return the lease's expiry in Unix seconds from the responses to `GET_RULES`, or 0 if there is no lease."""
     for rule in _decode_own(rules):
         for _, encoded in attributes(rule.get(4, b"")):
             expression = _decode(encoded)

@@ -1,6 +1,6 @@
-"""This node's copies of volumes of type `folder`: one volume of the engine for each version that containers mount.
+"""Caches volumes of type `folder` on this node, as one engine volume per version that containers mount.
 
-The cluster has the files on two other nodes, or here in its registry. So a copy can go when no container uses it.
+The files are stored on two nodes in the cluster's registry, so a local copy can be removed once no container uses it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ from runtime.volumes.results import VolumeBusy, VolumeError
 log = structlog.get_logger()
 
 SPARED_S = 300.0
-"""How long a copy stays for the container that has asked for it. An engine would create a missing volume, empty."""
+"""How long a copy is kept for the container that requested it. If it were missing, the engine would create an empty
+volume.
+"""
 
 
 class FolderCopies:
@@ -41,7 +43,10 @@ class FolderCopies:
         self._asked = trio.Event()
 
     async def provide(self, volume: Volume) -> VolumeState:
-        """Return the engine's volume with the newest files. Raises VolumeBusy until it has them, and EngineError."""
+        """Return the engine volume with the newest files, unpacking them if necessary.
+
+        Raises VolumeBusy until the files are available, and EngineError.
+        """
         if (version := self._store.find_version(volume)) is None:
             raise VolumeBusy(f"waits for the files of volume {volume.name!r}, which `hivemind stack deploy` sends")
         name = unique_name(*self._ids, volume.name, version.digest)
@@ -73,7 +78,7 @@ class FolderCopies:
             await trio.sleep(SPARED_S)
 
     async def remove_unused(self, spared_s: float = SPARED_S) -> bool:
-        """Remove the copies without containers, and return whether any may be left."""
+        """Remove the copies that no container uses, and return whether any copies may remain."""
         try:
             found = await self._engine.list_volumes(self._labels)
             for name in (volume.name for volume in found):

@@ -1,7 +1,7 @@
-"""Keeps the files of each volume of type `folder` as an image of the cluster's registry.
+"""Stores the files of each volume of type `folder` as an image in the cluster's registry.
 
-The image is an OCI artifact with two layers: an archive of the files, and the base of the next sync. A sync unpacks the
-archive, copies the edits as for a local volume, and stores the result as the image's next version.
+The image is an OCI artifact with two layers: an archive of the files, and the record of the last sync. A sync unpacks
+the archive, applies the client's edits as for a local volume, and stores the result as the image's next version.
 """
 
 from __future__ import annotations
@@ -42,17 +42,20 @@ _BASE = "application/vnd.hivemind.folder-base.v1+msgpack"
 
 
 class FolderStore:
-    """All methods raise VolumeError. `staging` is a directory for unpacked files, which need not exist."""
+    """Reads and updates the registry images of `folder` volumes. All methods raise VolumeError.
+
+    `staging` is a directory for unpacked files, which need not exist.
+    """
 
     def __init__(self, content: Content, get_state: Callable[[], State], staging: Path) -> None:
         self._content = content
         self._get_state = get_state
         self._staging = staging
-        # A daemon that was killed in a sync has left a whole copy there.
+        # A daemon that was killed during a sync may have left a full copy there.
         remove_tree(staging)
 
     def find_version(self, volume: Volume) -> ImageVersion | None:
-        """Return the volume's files; None if it has none yet, or if all nodes that had them were removed."""
+        """Return the image version with the volume's files; None if none exists or all its holders were removed."""
         state = self._get_state()
         version = state.find_held_image(volume.image, volume.namespace)
         return None if version is None or is_orphaned(state, version) else version
@@ -65,7 +68,7 @@ class FolderStore:
                 await trio.to_thread.run_sync(replace_contents, directory, fill)
 
     async def sync(self, volume: Volume, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
-        """Copy the edits of a client's folder to the volume, as `folder_sync` does. Only new containers get them."""
+        """Sync a client's folder to the volume, as `folder_sync` does. Only new containers see the changes."""
         version, read = self.find_version(volume), cast(IO[bytes], ThreadReader(pieces))
         with _translate_errors(volume):
             async with self._make_directory() as files:

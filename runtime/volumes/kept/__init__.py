@@ -1,7 +1,7 @@
-"""The files that a failover has left on the former writer.
+"""Inspects and recovers the unreplicated files that a failover left on a volume's former writer.
 
-changes     compares a kept copy with the snapshot that took over
-extents     tells whether two files share all their blocks
+changes     compares the retained copy with the snapshot that took over
+extents     checks whether two files share all their disk blocks
 merging     adds files to a volume that is in use, without replacing any
 node        runs the comparisons, and lists, packs and recovers the files
 """

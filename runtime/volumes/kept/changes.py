@@ -1,7 +1,7 @@
-"""Compares a kept copy with the snapshot that took over. Functions block, and raise OSError.
+"""Finds unreplicated changes by comparing a former writer's retained copy with the snapshot that took over.
 
-Timestamps decide nothing: after a power cut, btrfs may replay a file's data without its times. No container may
-write to either tree.
+Timestamps are ignored, because after a power failure btrfs may replay a file's data without its times. No container may
+write to either tree. The functions block, and raise OSError.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from runtime.volumes.kept.extents import share_all_blocks
 ChangeKind = Literal["missing", "modified", "deleted"]
 _PIECE_BYTES = 1 << 20
 _DATABASE_MARKS = frozenset({"PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger", "CURRENT", "write.lock"})
-"""Files in the directories of PostgreSQL, MySQL, MariaDB, MongoDB, LevelDB and RocksDB, and Lucene."""
+"""Files that identify the data directories of PostgreSQL, MySQL, MariaDB, MongoDB, LevelDB, RocksDB and Lucene."""
 _STATE_SUFFIXES = ("-wal", "-shm", "-journal", ".wal", ".aof", ".rdb", ".lock", ".pid")
-"""An old journal corrupts the database beside it, and an old lock blocks its program."""
+"""Suffixes of journals and locks. A stale journal corrupts its database, and a stale lock blocks its program."""
 
 
 class Change(Struct, frozen=True):
-    """A file, link or empty directory that was not replicated.
+    """A change to a file, link or empty directory that was not replicated before a failover.
 
     Attributes:
         path: relative to the volume's root. Names need not be UTF-8.
-        is_internal: whether it belongs to a database or is a lock, and so must not be copied back alone.
+        is_internal: whether the file belongs to a database or is a lock, and so must not be recovered on its own.
     """
 
     path: bytes
@@ -47,7 +47,10 @@ class Change(Struct, frozen=True):
 def list_changes(
     kept: Path, base: Path, skipped: Collection[str] = (), checkpoint: Callable[[], None] = lambda: None
 ) -> Iterator[Change]:
-    """Yield what has happened to `kept` since it was `base`. `skipped`: relative directories, or "" for the root."""
+    """Yield the changes from the tree `base` to the tree `kept`.
+
+    `skipped` lists relative directories to ignore; "" means the root.
+    """
     waiting = [("", True, True, False)]
     while waiting:
         folder, in_kept, in_base, in_database = waiting.pop()
@@ -66,7 +69,7 @@ def list_changes(
             if kind == "modified":
                 is_listed = not _are_equal(file, base / path, checkpoint)
             else:
-                # The files in a directory stand for it.
+                # List a directory only if it is empty. Otherwise its files represent it.
                 is_listed = not ((is_folder or was_folder) and _read(file))
             if is_listed:
                 status, is_internal = file.lstat(), in_database or name.endswith(_STATE_SUFFIXES)
@@ -75,7 +78,7 @@ def list_changes(
 
 
 def _read(folder: Path) -> dict[str, bool]:
-    """Return, by name, whether an entry is a directory. Sockets, pipes and devices hold no data, and are left out."""
+    """Map each entry's name to whether it is a directory. Sockets, pipes and devices hold no data and are omitted."""
     with os.scandir(folder) as entries:
         wanted = (each for each in entries if each.is_symlink() or each.is_file() or each.is_dir())
         return {each.name: each.is_dir(follow_symlinks=False) for each in wanted}

@@ -1,4 +1,7 @@
-"""Recognises a file that is unchanged since a snapshot without reading it, by the ioctl of ``linux/fiemap.h``."""
+"""Detects that a file is unchanged since a snapshot without reading it, using the FIEMAP ioctl.
+
+Source: ``linux/fiemap.h``.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +11,15 @@ import struct
 _FIEMAP, _SYNC = 0xC020660B, 1
 _HEADER, _EXTENT = struct.Struct("=QQIII4x"), struct.Struct("=QQQ16xI12x")
 _PER_CALL = 17
-"""With more than 1024 bytes of arguments, `fcntl.ioctl` would hold the interpreter's lock."""
+"""Extents per ioctl call. With more than 1024 bytes of arguments, `fcntl.ioctl` would hold the GIL."""
 _LAST, _UNWRITTEN, _SHARED = 0x1, 0x800, 0x2000
 
 
 def share_all_blocks(one: int, other: int) -> bool:
-    """Return whether two open files of one file system have the same blocks; False if that cannot be told. Blocks."""
+    """Return whether two open files on the same file system share all their disk blocks.
+
+    Returns False if that cannot be determined. The call blocks.
+    """
     start = 0
     while True:
         try:
@@ -29,7 +35,7 @@ def share_all_blocks(one: int, other: int) -> bool:
 
 
 def _map_extents(descriptor: int, start: int) -> list[tuple[int, ...]]:
-    """Return the offset, address, length and flags of the next extents."""
+    """Return the offset, disk address, length and flags of the extents from offset `start` on."""
     buffer = bytearray(_HEADER.pack(start, 2**63 - 1 - start, _SYNC, 0, _PER_CALL) + bytes(_PER_CALL * _EXTENT.size))
     fcntl.ioctl(descriptor, _FIEMAP, buffer)
     count = _HEADER.unpack_from(buffer)[3]

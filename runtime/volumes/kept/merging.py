@@ -1,4 +1,7 @@
-"""Adds files to a volume that containers use. As in `browsing`, no link in the volume is followed. Functions block."""
+"""Adds recovered files to a volume that containers are using, without replacing existing files.
+
+As in `browsing`, no symbolic link in the volume is followed. The functions block.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from runtime.volumes.results import PathMissing, PathRefused
 
 
 def list_digests(root: Path, paths: Iterable[bytes]) -> list[str]:
-    """Return a text for each path that is equal for equal contents; "" if the path is free. Raises OSError."""
+    """Return a content fingerprint for each path, or "" if the path does not exist. Raises OSError."""
     return [_digest(root, os.fsdecode(path)) for path in paths]
 
 
@@ -38,11 +41,11 @@ def _digest(root: Path, path: str) -> str:
 
 
 def add_missing(source: Path, root: Path) -> None:
-    """Copy what `source` has and `root` lacks, with owners and permissions. Raises OSError."""
+    """Copy the files that `source` has and `root` lacks, keeping owners and permissions. Raises OSError."""
     waiting: list[list[str]] = [[]]
     while waiting:
         parents = waiting.pop()
-        # The app has put a file or a link in the directory's place. `list_digests` shows what was left out.
+        # Skip a directory that the app has replaced with a file or a link. `list_digests` later shows what was skipped.
         with suppress(PathMissing, PathRefused), enter(root, parents) as folder:
             for path in source.joinpath(*parents).iterdir():
                 with suppress(FileExistsError):
@@ -65,7 +68,7 @@ def _create(source: Path, folder: int) -> None:
         finally:
             os.close(inner)
     elif stat.S_ISREG(status.st_mode):
-        # The file gets its name only when it is complete, and a link never replaces another file.
+        # Link the file into place only when it is complete. Unlike a rename, a link never replaces another file.
         with (
             source.open("rb") as old,
             os.fdopen(os.open(".", os.O_TMPFILE | os.O_WRONLY, 0o600, dir_fd=folder), "wb") as new,

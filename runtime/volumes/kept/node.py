@@ -1,7 +1,8 @@
-"""Compares this node's kept copies after a failover, and lists, packs and recovers their unreplicated files.
+"""Finds, lists, downloads and recovers the files that were not replicated before a volume failed over.
 
-The state has only the numbers, because file names need the permissions of a backup. The list is stored beside the
-copy's subvolume, and is deleted with it.
+After a failover, the former writer retains its data as a "kept copy". The cluster state holds only the counts of its
+changes, because file names need the same permissions as a backup. The list of changes is stored next to the copy's
+subvolume, and is deleted with it.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ from runtime.volumes.uses import ALIVE
 log = structlog.get_logger()
 
 MOST_CHANGES = 100_000
-"""Bounds the memory of a list. Beyond it, only the whole copy can be downloaded."""
+"""Limits the memory that a list of changes uses. Beyond this, only the whole copy can be downloaded."""
 STOP_PATIENCE_S = 600.0
 _POLL_S = 1.0
 _PER_CALL = 200
@@ -60,7 +61,10 @@ _ADD_MISSING = declare_upload("volume.add_missing", str, type(None), VOLUME_ERRO
 
 
 class KeptFiles:
-    """Serves its calls from its creation on. They raise VolumeError."""
+    """Compares this node's kept copies, and serves the peer calls for their unreplicated files.
+
+    The constructor registers the handlers, which raise VolumeError.
+    """
 
     def __init__(
         self,
@@ -89,7 +93,10 @@ class KeptFiles:
         nodes.serve_streaming(_ADD_MISSING, self._add_missing)
 
     async def run(self) -> None:
-        """Compare the copies of each stack together, so that its alert is complete when it is sent."""
+        """Compare new kept copies until cancelled.
+
+        A stack's copies are reported together, so that its alert is complete when it is sent.
+        """
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
@@ -104,7 +111,8 @@ class KeptFiles:
                         if all(copy.found for copy in due)
                     }
                 )
-                # This node is a mirror now, and would delete its old rounds when it receives the first new one.
+                # Pin the base snapshots: this node is now a mirror, and would delete its old snapshots on receiving a
+                # new one.
                 bases = [self._locate_base(copy.base) for due in by_stack.values() for copy in due if copy.base]
                 with self._store.pin(bases):
                     await self._fsm.wait_for_change(kept_copies=copies)
@@ -136,12 +144,12 @@ class KeptFiles:
         try:
             changes = await self._check_against_volume(copy, changes)
         except VolumeError as error:
-            # The list is still true of the moment of the failover, and a recovery checks again.
+            # The list is still accurate for the moment of the failover, and a recovery checks again.
             log.info("kept_files_not_checked", copy=copy.id, reason=str(error))
         return replace(await self._save(copy, changes), is_identical=is_identical)
 
     async def _wait_until_unused(self, copy: KeptCopy) -> None:
-        """The containers of a node that was only cut off still run when it returns."""
+        """Wait until no container writes to the copy. A partitioned node's containers still run when it rejoins."""
         problem = "a container still writes to it"
         with trio.move_on_after(STOP_PATIENCE_S):
             while True:
@@ -155,7 +163,7 @@ class KeptFiles:
         raise VolumeBusy(problem)
 
     async def _check_against_volume(self, copy: KeptCopy, changes: list[Change]) -> list[Change]:
-        """Drop the missing files that the volume has by now, or call them modified if their contents differ."""
+        """Drop the "missing" files that the live volume now has, or mark them as modified if their contents differ."""
         missing = [each for each in changes if each.kind == "missing"]
         left = [each for each in changes if each.kind != "missing"]
         for start in range(0, len(missing), _PER_CALL):
@@ -200,7 +208,7 @@ class KeptFiles:
             raise VolumeBusy(f"volume {short(copy.volume)} is on node {volume.node_id}, which is down")
         return volume.node_id
 
-    # -- requests of users
+    # -- user requests
 
     async def _list(self, request: KeptSelection) -> KeptChanges:
         _, changes = await self._load(request.copy_id)
@@ -235,7 +243,7 @@ class KeptFiles:
                     raise VolumeBusy(f"the files were copied, but that was not recorded: {attempt.problem}; try again")
             return len({each.path for each in chosen} - {each.path for each in left})
 
-    # -- on the volume's present node
+    # -- on the volume's current node
 
     async def _list_live_digests(self, request: tuple[str, list[bytes]]) -> list[str]:
         name, paths = request
@@ -243,7 +251,7 @@ class KeptFiles:
             return await trio.to_thread.run_sync(list_digests, Path((await self._data.locate(name)).path), paths)
 
     async def _add_missing(self, name: str, pieces: AsyncIterator[bytes]) -> None:
-        """Unpack the archive aside first, so that a broken transfer changes nothing."""
+        """Add an archive's missing files to a volume, unpacking it aside first so a failed transfer changes nothing."""
         try:
             await self._store.pool.open()
         except PoolUnavailable as error:
@@ -263,7 +271,7 @@ class KeptFiles:
 
 
 class _PartialTar(TarWriter):
-    """Packs only `paths`, and the directories that lead to them."""
+    """A tar writer that packs only `paths` and their parent directories."""
 
     def __init__(self, paths: Iterable[str], root: str, write: Callable[[bytes], object]) -> None:
         super().__init__(root, write)
@@ -278,7 +286,7 @@ def _rank(change: Change) -> tuple[bool, bytes]:
 
 
 def _select(changes: list[Change], paths: Sequence[str]) -> list[Change]:
-    """Return the changes at or below `paths`; all if there are none. Raises PathMissing."""
+    """Return the changes at or below `paths`, or all if `paths` is empty. Raises PathMissing."""
     wanted = {Path(path) for path in paths}
     if not wanted:
         return changes

@@ -1,35 +1,39 @@
-"""Volume replication to other nodes. `consensus.model.volume_group` defines the terms.
+"""Replicates volumes to other nodes with btrfs snapshots.
 
-services   the calls between the leader, writers and mirrors
-node       assembles the modules below, and follows the state
-store      this node's snapshots, and its record of the complete ones
-health     scrubs the pool, and knows which volumes and replicas in it are damaged
+Volumes are replicated in groups. A group's writer is the node whose containers use the volumes, and its mirrors are the
+nodes that hold replicas. A round is a set of snapshots of the group's volumes at one instant. A link sends rounds to
+one mirror, and a handover is a planned move to a mirror. `consensus.model.volume_group` defines these terms in full.
+
+services   the peer calls between the leader, writers and mirrors
+node       wires up the modules below, and follows the cluster state
+store      this node's snapshots, and its record of which are complete
+health     scrubs the storage pool, and tracks damaged volumes and replicas
 
 On a group's writer:
 
 writer     runs the group's links and its handover
-rounds     takes the group's rounds, and deletes the snapshots that no mirror needs
-lineage    pure: snapshot names, which reveal that the writer's disk was reverted
-instants   snapshots of several volumes at one instant; `freezer` pauses containers if that keeps failing
+rounds     takes the group's snapshots, and deletes those that no mirror needs
+lineage    pure: snapshot names that reveal if the writer's disk was rolled back
+instants   takes consistent snapshots of several volumes; `freezer` pauses containers if that keeps failing
 sender     the link that sends rounds to one mirror
-handover   the writer's steps of a planned move
+handover   the writer's steps in a planned move
 
-For durable responses:
+For durable responses, which are delayed until the request's writes are replicated:
 
-barrier    on the node with the response: waits until all writers of the namespace confirm their writes
-tickets    on a writer: serves these calls
-in_sync    on a writer: which mirrors must have a write, and their record in the log
-continuity on a writer: for how long its volumes have lost no write
+barrier    on the responding node: waits until all writers of the namespace confirm their writes
+tickets    on a writer: serves the barrier's calls
+in_sync    on a writer: tracks which mirrors must have a write, and records them in the Raft log
+continuity on a writer: tracks how long its volumes have gone without losing a write
 
 On a mirror:
 
 receiver   receives rounds
-promotion  reports rounds, and makes volumes of them
-stamps     the age of a round, by the mirror's own clocks
+promotion  reports the received rounds, and turns them into live volumes
+stamps     measures the age of a round by the mirror's own clocks
 images     pre-pulls the images of the group's apps
-cleaner    removes snapshots on request, and keeps those without a record
+cleaner    removes snapshots on request, and retains those that the cluster has no record of
 
-Between the two:
+Between writer and mirror:
 
 wire       the messages of a link, and the relay of their data
 programs   runs `btrfs send` and `btrfs receive`

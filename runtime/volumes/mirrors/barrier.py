@@ -1,4 +1,4 @@
-"""Waits, on any node, until all that was written to a namespace's replicated volumes is safe from a failover."""
+"""Waits, on any node, until all writes to a namespace's replicated volumes would survive a failover."""
 
 from __future__ import annotations
 
@@ -18,27 +18,33 @@ from runtime.volumes.mirrors.services import POLL_TICKET, TAKE_TICKET, Ticket, T
 from runtime.volumes.results import VolumeError, VolumeUnreachable
 
 TIMEOUT_S = 50.0
-"""Longer than a writer waits for a mirror, and shorter than the proxy's usual timeouts."""
+"""Longer than a writer waits for a mirror, and shorter than the proxy's default timeouts."""
 
 
 class NotConfirmed(Exception):
-    """The writes may be lost. The message says why."""
+    """The writes were not confirmed as replicated, and may be lost. The message gives the reason."""
 
 
 class _Progress:
-    """What one run of a writer has confirmed. Responses share a poll, because a peer handles few calls at once."""
+    """The confirmation progress of one run of a writer node.
+
+    All waiting responses share one poll, because a peer handles only a few calls concurrently.
+    """
 
     def __init__(self) -> None:
         self.polling = trio.Lock()
         self.confirmed_s = -math.inf
-        """By the writer's clock."""
+        """Writes up to this time, by the writer's clock, are confirmed."""
         self.intact_since_s = math.inf
-        """By this node's clock."""
+        """No write has been lost since this time, by this node's clock."""
         self.failures = 0
 
 
 class Barrier:
-    """`caught_up` returns once the replica has caught up. Before, it may lack volumes."""
+    """Waits for the writer nodes of a namespace's volumes to confirm that their writes are replicated.
+
+    `caught_up` returns once the local cluster state is up to date. Before that, the state may lack volumes.
+    """
 
     def __init__(self, fsm: StateMachine, nodes: Nodes, caught_up: Callable[[], Awaitable[None]]) -> None:
         self._caught_up = caught_up
@@ -48,13 +54,13 @@ class Barrier:
         self._progress: WeakValueDictionary[str, _Progress] = WeakValueDictionary()
 
     async def run(self) -> None:
-        """Run until cancelled. The leader is asked only once, so that writes continue during elections."""
+        """Run until cancelled. Catches up with the leader only once, so that writes continue during elections."""
         await self._caught_up()
         self._is_current.set()
         await trio.sleep_forever()
 
     async def wait(self, namespace: str, began_s: float) -> None:
-        """Return when the writes from `began_s` of trio's clock until now may be acknowledged. Raises NotConfirmed."""
+        """Wait until all writes from `began_s` (trio's clock) until now may be acknowledged. Raises NotConfirmed."""
         intact_since: dict[str, float] = {}
         problems: dict[str, str] = {}
 
@@ -89,7 +95,10 @@ class Barrier:
         raise NotConfirmed(f"volume {short(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}")
 
     async def _confirm(self, group: VolumeGroup) -> float:
-        """Wait for the group's writes up to now, and return since when it has lost none. Raises VolumeError."""
+        """Wait for the group's writes so far to be replicated. Return the time since which it has lost none.
+
+        Raises VolumeError.
+        """
         ticket = await self._nodes.call(group.writer, TAKE_TICKET, TicketRequest(group.id, group.epoch))
         progress = self._progress.setdefault(ticket.run, _Progress())
         failures = progress.failures
@@ -108,5 +117,5 @@ class Barrier:
             raise
         if confirmed.until_s is not None:
             progress.confirmed_s = confirmed.until_s
-            # A response that was delayed only makes this time later, which is safe.
+            # A delayed response only makes this time later, which is safe.
             progress.intact_since_s = trio.current_time() - confirmed.intact_s / CLOCK_RATIO

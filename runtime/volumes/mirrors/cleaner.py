@@ -1,7 +1,8 @@
-"""Follows the orders to remove this node's snapshots, and deals with those that the cluster has no record of.
+"""Cleans up this node's replication snapshots for volumes that it no longer writes or mirrors.
 
-A received round may be all that is left of a volume. Without a record and an order it becomes a volume of the engine,
-and is reported as a kept copy.
+Snapshots are deleted outright only when the cluster requests it. A received snapshot may be all that is left of a
+volume, so one that the cluster has neither recorded nor discarded is converted into an engine volume, and reported as a
+retained ("kept") copy.
 """
 
 from __future__ import annotations
@@ -33,12 +34,15 @@ def list_used_keys(state: State, node_id: str) -> set[str]:
 
 
 def list_ordered_keys(state: State, node_id: str) -> set[str]:
-    """Return the keys whose snapshots the node is to remove."""
+    """Return the keys of the volumes whose snapshots the cluster has asked the node to remove."""
     return {order.key for order in state.mirror_discards.values() if order.node_id == node_id}
 
 
 class MirrorCleaner:
-    """`state` returns the present state of this node's replica, which must have caught up."""
+    """Removes or retains the replication snapshots that this node no longer uses.
+
+    `state` returns the local cluster state, which must be up to date.
+    """
 
     def __init__(
         self, node_id: str, state: Callable[[], State], proposer: Proposer, store: MirrorStore, promoter: Promoter
@@ -50,7 +54,7 @@ class MirrorCleaner:
         self._promoter = promoter
 
     async def clean(self) -> bool:
-        """Look once, and return whether nothing is left to do. Raises OSError and PoolUnavailable."""
+        """Run one cleanup pass, and return whether nothing is left to do. Raises OSError or PoolUnavailable."""
         ordered = list_ordered_keys(self._state(), self._node_id)
         found: list[str] = []
         if self._store.pool.exists:
@@ -78,7 +82,7 @@ class MirrorCleaner:
         if is_gone:
             log.info("copy_removed", key=key, volume="" if held is None else held.volume)
         if kept is not None:
-            # The cleaner of volumes reports it too, but first waits a minute for a record that never comes.
+            # The volume cleaner would report it too, but only after waiting a minute for a record that never comes.
             await try_command(self._proposer, ReportCopies(self._node_id, found=(kept,)))
         return is_gone
 

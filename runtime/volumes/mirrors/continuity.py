@@ -1,7 +1,8 @@
-"""For how long the volumes on this writer have lost no write.
+"""Tracks how long the replicated volumes on this writer node have gone without losing a write.
 
-A failover loses writes, and so do a reboot and a remount, which drop the page cache. A later round then succeeds
-without them, so a request that began earlier must fail. A handover and the restart of a daemon lose nothing.
+A failover loses writes, and so do a reboot and a remount, which drop the page cache. Later replication then succeeds
+without those writes, so a request that began before the loss must fail. A planned move and a daemon restart lose
+nothing.
 """
 
 from __future__ import annotations
@@ -20,13 +21,16 @@ from runtime.volumes.results import VolumeUnreachable
 
 
 class Continuity:
-    """Volumes are given by their keys. Methods raise VolumeUnreachable."""
+    """Records and measures the time since volumes last lost a write.
+
+    Volumes are identified by their keys. Methods raise VolumeUnreachable.
+    """
 
     def __init__(self, store: MirrorStore) -> None:
         self._store = store
 
     async def begin(self, keys: Collection[str], intact_s: float) -> None:
-        """Note that this node is about to write the volumes, and has all their writes of the last `intact_s`."""
+        """Record that this node is taking over the volumes, with all their writes from the last `intact_s` seconds."""
         now = read_stamp()
         content = msgspec.json.encode((now.boot_id, now.boot_s - intact_s / CLOCK_RATIO))
         try:
@@ -36,7 +40,7 @@ class Continuity:
             raise VolumeUnreachable(f"the takeover cannot be recorded: {error}") from error
 
     async def measure(self, keys: Collection[str]) -> float:
-        """Return the seconds for which none of the volumes has lost a write, at least."""
+        """Return a lower bound on the seconds for which none of the volumes has lost a write."""
         pool = self._store.pool
         try:
             await pool.open()
@@ -46,7 +50,7 @@ class Continuity:
         return min(read_stamp().boot_s - since_s, trio.current_time() - pool.mounted_at_s)
 
     def _read_since_s(self, key: str) -> float:
-        """Return a time in seconds since the boot."""
+        """Return the time since which the volume has lost no write, in seconds since boot."""
         try:
             boot_id, since_s = msgspec.json.decode(self._store.locate_intact(key).read_bytes(), type=tuple[str, float])
         except FileNotFoundError:

@@ -1,7 +1,7 @@
-"""Freezes containers for a moment, by their cgroups.
+"""Briefly freezes containers through the cgroup freezer.
 
-A shell does it, and thaws them when its input ends or after a limit. So a daemon that is killed or stopped meanwhile
-leaves nothing frozen.
+A separate shell process freezes them, and thaws them when its input closes or after a time limit. A daemon that is
+killed or stopped in the meantime therefore leaves nothing frozen.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ for file; do case $file in *.state) echo THAWED ;; *) echo 0 ;; esac >"$file"; d
 
 
 def find_switches(containers: Sequence[ContainerState], engine_names: Collection[str]) -> list[Path]:
-    """Return the files that freeze the running containers which write to the volumes. It blocks.
+    """Return the cgroup freezer files of the running containers that write to the volumes. The call blocks.
 
-    Containers without a cgroup of their own, as those of the process engine, have none.
+    Containers without their own cgroup, such as those of the process engine, are omitted.
     """
     writing = (each for each in containers if each.status == "running" and not each.writes.isdisjoint(engine_names))
     return [switch for container in writing if (switch := _find_switch(container)) is not None]
@@ -57,7 +57,7 @@ def _find_switch(container: ContainerState) -> Path | None:
 
 @asynccontextmanager
 async def freeze(switches: Sequence[Path], longest_s: float = LONGEST_S) -> AsyncIterator[None]:
-    """Keep cgroups frozen during the block, but at most for `longest_s`. Raises OSError."""
+    """Freeze the cgroups for the duration of the block, but for at most `longest_s` seconds. Raises OSError."""
     if not switches:
         yield
         return

@@ -1,4 +1,8 @@
-"""The writer's steps of a planned move. The state has the stage, so a new daemon goes on where the last one ended."""
+"""The writer's side of a handover: the planned move of replicated volumes to one of their mirrors.
+
+The writer sends rounds of snapshots while the apps run, has the apps stopped, sends a final round, and proposes the
+switch. The cluster state records the current stage, so a restarted daemon resumes the move.
+"""
 
 from __future__ import annotations
 
@@ -35,22 +39,27 @@ from runtime.waiting import wait_first
 log = structlog.get_logger()
 
 QUICK_S = 1.0
-"""The apps are stopped after a round that took no longer: the last one will then be about as short."""
+"""The apps are stopped once a round takes no longer than this, since the final round will then be about as short."""
 MOST_ROUNDS = 8
-"""If the apps write as fast as the link carries, rounds never get quick, and the apps are stopped after so many."""
+"""The apps are stopped after this many rounds at most. If they write as fast as the link sends, rounds never get
+short.
+"""
 COPYING_PATIENCE_S = 120.0
-"""How long failures may last before the move is given up."""
+"""How long failures may persist, while the apps are running, before the move is abandoned."""
 STOPPING_PATIENCE_S = 15.0
-"""The same while the apps are stopped."""
+"""How long failures may persist, while the apps are stopped, before the move is abandoned."""
 _RETRY_S = 0.25
 
 
 class _GivenUp(Exception):
-    """The move cannot succeed. The message says why."""
+    """The move cannot succeed and is abandoned. The message gives the reason."""
 
 
 class HandoverSteps:
-    """Moves `group` by its `handover` over `link`. `engine_names` are those of the live copies, by volume."""
+    """Executes `handover` for the volume group `group`, replicating over `link`.
+
+    `engine_names` holds the engine name of each volume's live copy.
+    """
 
     def __init__(
         self,
@@ -82,7 +91,7 @@ class HandoverSteps:
         self._continuity = continuity
 
     async def run(self) -> None:
-        """Finish or cancel the move. The caller cancels this when the state no longer has it."""
+        """Complete or cancel the move. The caller cancels this task when the handover leaves the cluster state."""
         try:
             if not self._is_stopping():
                 await self._copy()
@@ -99,7 +108,7 @@ class HandoverSteps:
         return group is not None and group.is_stopping
 
     async def _copy(self) -> None:
-        """Bring images and data to the target, and have the tasks stopped."""
+        """Copy images and data to the target node, and then ask the cluster to stop the tasks."""
         await self._pull_images()
         await self._verify_target()
         stop = StopForHandover(self._group.id, self._group.epoch, self._handover.since_s)
@@ -108,7 +117,7 @@ class HandoverSteps:
             for _ in range(MOST_ROUNDS):
                 if (await self._deliver(COPYING_PATIENCE_S)).duration_s <= QUICK_S:
                     break
-            # An update may have brought other images during a long first copy.
+            # An update may have changed the images during a long initial copy.
             await self._pull_images()
             if problem := (await try_command(self._proposer, stop)).problem:
                 if problem != reported:
@@ -117,10 +126,10 @@ class HandoverSteps:
                 await self._wait_until_stoppable()
 
     async def _verify_target(self) -> None:
-        """Have a damaged replica rebuilt first. A shutdown has no time to look for damage."""
+        """Check the target's replica for damage, and rebuild it if needed. Skipped at shutdown for lack of time."""
         if self._handover.reason == "shutdown" or not await self._list_damaged():
             return
-        # The reply to one round asks for the rebuild, and the next round brings it.
+        # The reply to the first round requests the rebuild, and the second round delivers it.
         for _ in range(2):
             await self._deliver(COPYING_PATIENCE_S)
         if damaged := await self._list_damaged():
@@ -132,7 +141,7 @@ class HandoverSteps:
         try:
             return await self._nodes.call(self._handover.to, VERIFY_REPLICAS, self._group.volumes)
         except VolumeError as error:
-            # The rounds wait for a node that is restarting, and known damage still stops the move.
+            # Continue: the rounds wait for a restarting node, and already known damage still stops the move.
             log.info("replica_not_verified", volumes=self._group.volumes, node=self._handover.to, reason=str(error))
             return []
 
@@ -164,7 +173,7 @@ class HandoverSteps:
             await trio.sleep(pauses.next_s())
 
     async def _deliver(self, patience_s: float) -> Delivery:
-        """Send a round with all writes up to now. Raises _GivenUp if the link fails or is silent for `patience_s`."""
+        """Send a round with all writes so far. Raises _GivenUp if the link fails or is silent for `patience_s`."""
         link, began_s = self._link, trio.current_time()
         delivered: list[Delivery] = []
 
@@ -172,7 +181,7 @@ class HandoverSteps:
             delivered.append(await link.deliver())
 
         async def lose_patience() -> None:
-            # Only a further failure counts: after an earlier one, a large copy may be well on its way.
+            # Give up only on a new failure: since an earlier one, a large copy may have made good progress.
             while not link.problem or link.failed_s < max(began_s, link.failing_s) + patience_s:
                 if link.needs_person and link.failed_s >= began_s:
                     return
@@ -188,7 +197,7 @@ class HandoverSteps:
         return delivered[0]
 
     async def _wait_for_tasks(self) -> None:
-        """The tasks have their own time to stop, which may be long for a database."""
+        """Wait for the group's tasks to stop. There is no timeout, since a database may need a long grace period."""
         while list_placed_users(self._fsm.state, self._group):
             await self._fsm.watch.wait_past(self._fsm.watch.index)
 
@@ -208,7 +217,7 @@ class HandoverSteps:
 
     @contextmanager
     def _lock_volumes(self) -> Iterator[None]:
-        """Keep containers, restores and syncs from the volumes. Raises VolumeBusy."""
+        """Lock the volumes against container starts, restores and syncs. Raises VolumeBusy."""
         volumes = self._group.volumes
         if busy := [name for name in volumes if self._uses.is_changing(name)]:
             raise VolumeBusy(f"volume {busy[0]!r} is being restored, or a deploy is copying files to it")
@@ -222,15 +231,19 @@ class HandoverSteps:
                 self._cleaner.in_use -= Counter(volumes)
 
     async def _try_to_finish(self) -> str:
-        """Return why the target has not become the writer; "" if it has. Raises VolumeError and OSError, too."""
+        """Try to make the target the writer. Return "" on success, otherwise the reason.
+
+        May also raise VolumeError or OSError.
+        """
         group = self._group
         if damaged := [name for name in group.volumes if is_damaged(self._fsm.state, [name], self._handover.to)]:
             return self._describe_damage(damaged)
         for name in group.volumes:
             await self._uses.refuse_users(name)
-            # Before the round, so that a write which begins during it keeps this copy from being removed.
+            # Record this before the round, so that a write that starts during the round keeps this copy from being
+            # removed.
             self._uses.note_sent(name, self._engine_names[name])
-        # A snapshot may leave out a page that was written again while the kernel was writing it back.
+        # Sync first: a snapshot may miss a page that was modified again while the kernel was writing it back.
         await self._store.sync(trio.current_time())
         since = read_stamp()
         last = await self._deliver(STOPPING_PATIENCE_S)

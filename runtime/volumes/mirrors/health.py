@@ -1,8 +1,8 @@
-"""Scrubs this node's pool, watches its error counters, and knows which of its volumes and replicas are damaged.
+"""Scrubs this node's btrfs pool, watches its error counters, and tracks damaged volumes and replicas.
 
-New errors cause an inspection, which reads the files of all of them. Errors that no file explains concern the whole
-pool. The findings are stored in `<pool>/.health`, so a new daemon neither forgets nor repeats them. Damaged files
-are read again at growing intervals, because a transient I/O error looks like damage.
+New errors trigger an inspection, which reads the files of all volumes and replicas. Errors that no file explains are
+attributed to the whole pool. The findings are stored in `<pool>/.health`, so a new daemon neither forgets nor repeats
+them. Damaged files are re-read with increasing backoff, because a transient I/O error looks like damage.
 """
 
 from __future__ import annotations
@@ -38,23 +38,25 @@ log = structlog.get_logger()
 
 POLL_S = 10.0
 FIRST_SCRUB_S = 900.0
-"""A scrub that is due waits so long after the daemon's start, when the apps need the disk."""
+"""Delay between the daemon's start and a due scrub, because the apps need the disk at startup."""
 VERIFY_S = 5.0
-"""How long a replica is read before a planned move. That covers most volumes, and hardly delays a drain."""
+"""Time limit for verifying a replica before a planned move. It covers most volumes, and barely delays a drain."""
 _SCRUB_RETRY_S = 3600.0
 _REST_FACTOR = 9
-"""An app that keeps reading a damaged file keeps causing errors. Inspections then take a tenth of the time."""
+"""Pause between checks, as a multiple of their duration. An app that keeps reading a damaged file keeps causing errors;
+this limits the resulting inspections to a tenth of the time.
+"""
 _FIRST_RETRY_S, _MAX_RETRY_S = 60.0, 6 * 3600.0
 _MAX_PATH_LENGTH = 200
 
 
 class _Record(Struct, kw_only=True):
-    """What is known of the pool.
+    """The stored health record of the pool.
 
     Attributes:
         errors: the sum of the error counters after the last inspection.
-        is_unexplained: whether errors were counted since the last clean scrub, without a damaged file.
-        volumes: by name.
+        is_unexplained: whether errors have occurred since the last clean scrub that no damaged file explains.
+        volumes: the damage found in each volume, by name.
     """
 
     scrubbed_at_s: float = 0.0
@@ -75,7 +77,10 @@ def _plan_retry(previous: _Retry | None, problem: str = "") -> _Retry:
 
 
 class PoolHealth:
-    """`caught_up` returns once the replica has caught up. Before, it may lack volumes."""
+    """Detects and tracks damage in this node's storage pool.
+
+    `caught_up` returns once the local cluster state is up to date. Before that, the state may lack volumes.
+    """
 
     def __init__(
         self, node_id: str, state: Callable[[], State], store: MirrorStore, caught_up: Callable[[], Awaitable[None]]
@@ -87,17 +92,17 @@ class PoolHealth:
         self._caught_up = caught_up
         self._record = _Record()
         self._stored: bytes | None = None
-        """The content of the file; None until it was read."""
+        """The content of the health file; None until it has been read."""
         self._has_scrub_errors = False
         self._had_damage = False
-        """Whether damage was known since the counters were last read, which explains their errors."""
+        """Whether any damage has been known since the counters were last read, which would explain their errors."""
         self._findings = 0
         self._rebuilds: Counter[str] = Counter()
         self._retries: dict[str, _Retry] = {}
         self._rereads: dict[str, _Retry] = {}
 
     def describe(self) -> PoolDamage | None:
-        """Return what the cluster should know; None while an earlier daemon's findings are unknown."""
+        """Return the damage to report to the cluster, or None until an earlier daemon's findings are loaded."""
         if self._stored is None and self._pool.exists:
             return None
         volumes = {
@@ -128,7 +133,10 @@ class PoolHealth:
                 await trio.sleep(max(POLL_S, _REST_FACTOR * (trio.current_time() - began_s)))
 
     async def check(self) -> None:
-        """Inspect what may have been damaged or repaired since the last call. Raises OSError and PoolUnavailable."""
+        """Inspect anything that may have been damaged or repaired since the last call.
+
+        Raises OSError or PoolUnavailable.
+        """
         if not self._pool.exists:
             return
         await self._open()
@@ -154,16 +162,17 @@ class PoolHealth:
         await self._open()
         findings, had_damage = self._findings, bool(self._record.volumes)
         is_intact = await scrub.scrub(self._pool.root)
-        # A long scrub may end after the repair of what it has found.
+        # A long scrub may finish after the damage that it found has been repaired.
         self._had_damage |= had_damage or findings != self._findings
         log.info("pool_scrubbed", intact=is_intact)
         self._record.scrubbed_at_s = clock.now_s()
-        # Some kernels do not count the errors of a scrub. And known damage may have been a passing fault of the disk.
+        # Some kernels do not count a scrub's errors. Also re-inspect known damage, which may have been a transient
+        # fault.
         self._has_scrub_errors |= not is_intact or bool(self._record.volumes)
         self._record.is_unexplained &= not is_intact
 
     async def verify_replicas(self, volumes: list[str]) -> list[str]:
-        """Handle VERIFY_REPLICAS."""
+        """Handle VERIFY_REPLICAS: inspect the replicas for a limited time, and return the damaged volumes."""
         deadline_s = trio.current_time() + VERIFY_S
         try:
             await self._open()
@@ -176,7 +185,7 @@ class PoolHealth:
         return [name for name in volumes if name in self._record.volumes]
 
     def list_rebuilds(self, group: VolumeGroup) -> list[str]:
-        """Return the volumes of which this mirror wants a full copy now."""
+        """Return the damaged volumes for which this mirror should request a full copy now."""
         return [
             name
             for name in group.volumes
@@ -187,7 +196,10 @@ class PoolHealth:
 
     @contextmanager
     def rebuilding(self, volumes: Iterable[str]) -> Iterator[None]:
-        """Note the outcome of a block that replaces replicas by verified ones. Increments continue between attempts."""
+        """Record the outcome of a block that replaces damaged replicas with verified ones.
+
+        A failure schedules a retry. Incremental replication continues between attempts.
+        """
         try:
             yield
         except BaseException as error:
@@ -208,7 +220,10 @@ class PoolHealth:
         keep_alive: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
         only: Damage | None = None,
     ) -> Damage | None:
-        """Read a subvolume until `deadline_s`, and call `keep_alive` about every second. Raises OSError."""
+        """Read a subvolume's files until `deadline_s`, and return any damage found. Raises OSError.
+
+        `keep_alive` is called about every second.
+        """
         with self._store.pin([top]), closing(damage.Inspection(top, only)) as inspection:
             while not await self._store.run_blocking(inspection.advance) and trio.current_time() < deadline_s:
                 await keep_alive()
@@ -244,7 +259,7 @@ class PoolHealth:
             try:
                 await self._inspect(name)
             except OSError as error:
-                # The other volumes may explain the errors. Otherwise the alert about the pool follows.
+                # The other volumes may explain the errors. If not, the pool-wide alert is raised.
                 log.warning("pool_not_checked", volume=name, reason=str(error))
         if not self._had_damage:
             log.warning("pool_has_errors")
@@ -261,7 +276,7 @@ class PoolHealth:
                 self._set(name, found)
 
     async def _is_readable_again(self, name: str, top: Path, found: Damage) -> bool:
-        """Read the listed files of a damaged volume if that is due, and return whether they are intact."""
+        """Re-read a volume's damaged files if a retry is due, and return whether they are now intact."""
         reread = self._rereads.setdefault(name, _plan_retry(None))
         if trio.current_time() < reread.at_s:
             return False
@@ -274,12 +289,15 @@ class PoolHealth:
         return False
 
     def _has_volume(self, name: str) -> bool:
-        """A former writer has no round at first, and yet its snapshots pass their damage on to the next one."""
+        """Return whether this node has data for the volume or is one of its mirrors.
+
+        A former writer has received no round at first, yet its own snapshots pass their damage on to the next round.
+        """
         group = find_group(self._state(), name)
         return self._locate(name) is not None or (group is not None and self._node_id in group.mirror_ids)
 
     def _locate(self, name: str) -> Path | None:
-        """Return this node's live data of a volume, or else its newest replica."""
+        """Return the path of the volume's live data on this node, or else of its newest replica."""
         state = self._state()
         copy, group = find_live_copy(state, name, self._node_id), find_group(state, name)
         if copy is not None and copy.status == "present" and is_pooled(copy.engine_name):
@@ -316,7 +334,10 @@ class PoolHealth:
 
 
 def _read_record(path: Path) -> _Record:
-    """Without a readable record, all errors count as new, so the next inspection finds the damage again."""
+    """Load the health record, or return an empty one if it is unreadable.
+
+    With an empty record, all errors count as new, so the next inspection finds the damage again.
+    """
     try:
         return msgspec.json.decode(path.read_bytes(), type=_Record)
     except (OSError, msgspec.DecodeError):

@@ -1,4 +1,4 @@
-"""Pulls the images of a group's apps on its mirrors, so that a move or a failover need not wait for a registry."""
+"""Pre-pulls apps' images on the mirrors of their volumes, so a move or failover need not wait for a registry."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 PULL_IMAGES = Service("volume.pull_images", str, NOTHING, 3600.0, VOLUME_ERRORS)
-"""Takes the id of a group, and returns when the node has the images of the group's tasks."""
+"""Peer service that takes a volume group's ID, and returns once the node has the images of the group's tasks."""
 _LOOK_S = 10.0
 _AGAIN_S = 300.0
-"""How long the outcome of a pull stands. A person may delete an image, and a registry may come back."""
+"""Interval between pulls of the same image. A user may delete the image, and a failed registry may recover."""
 
 
 def list_images(state: State, group: VolumeGroup) -> set[ImageRequest]:
-    """Return what the group's tasks need to start."""
+    """Return the images that the group's tasks need in order to start."""
     specs = (state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.is_ended_attempt)
     return {request for spec in specs for request in list_requests(spec)}
 
 
 class MirrorImages:
-    """`state` returns the present state of this node's replica."""
+    """Pulls the images for the volume groups that this node mirrors. `state` returns the local cluster state."""
 
     def __init__(self, node_id: str, state: Callable[[], State], pulls: ImagePulls) -> None:
         self._node_id = node_id
@@ -41,14 +41,14 @@ class MirrorImages:
         self._pulls = pulls
 
     async def pull(self, group_id: str) -> None:
-        """Handle PULL_IMAGES."""
+        """Handle PULL_IMAGES: pull all images that the group's tasks need."""
         state = self._state()
         group = state.volume_groups.get(group_id)
         for request in () if group is None else list_images(state, group):
             await self._pull(request)
 
     async def run(self) -> None:
-        """Keep the images of all groups for which this node is a mirror, until cancelled."""
+        """Keep pulling the images of all groups that this node mirrors, until cancelled."""
         due_s: dict[ImageRequest, float] = {}
         while True:
             wanted = await trio.to_thread.run_sync(self._list_wanted, self._state())

@@ -1,11 +1,12 @@
-"""Tells on a group's writer when its writes are safe from a failover, and keeps the record of in-sync mirrors true.
+"""Decides on a volume group's writer when writes would survive a failover, and records the in-sync mirrors.
 
-Responses wait for all mirrors that the log may name, as with Kafka's in-sync replicas. So the order is:
+As with Kafka's in-sync replicas, responses to writes wait for every mirror that the Raft log may list as in sync.
+Changes must therefore happen in this order, where a round is a replicated set of snapshots:
 
-    wait for a mirror → it has a round with all earlier writes → record it
-    remove it from the record → only then stop waiting for it
+    add:    start waiting for the mirror → it receives a round with all earlier writes → record it as in sync
+    remove: remove the mirror from the record → only then stop waiting for it
 
-Times are by trio's clock.
+Times use trio's clock.
 """
 
 from __future__ import annotations
@@ -36,22 +37,25 @@ log = structlog.get_logger()
 FIRST_ROUND_S = 5.0
 """How long responses wait for the first round to a mirror that is not in sync, which may be a full copy."""
 CAUGHT_UP_S = 10.0
-"""The lag below which a mirror becomes in sync. Two such rounds must fit into LONGEST_WAIT_S."""
+"""The lag below which a mirror becomes in sync. Two rounds of this length must fit into LONGEST_WAIT_S."""
 SILENT_S = 10.0
-"""How long an in-sync mirror may fail or be silent. The restart of its daemon takes less."""
+"""How long an in-sync mirror may fail or stay silent. A restart of its daemon takes less than this."""
 LONGEST_WAIT_S = 30.0
-"""How long responses wait for any other reason. A writer whose pool has failed counts as lost before that."""
+"""Maximum time that responses wait for a mirror for any other reason. A writer with a failed pool is declared lost
+sooner.
+"""
 _FORGET_S = 2 * LONGEST_WAIT_S
 _TICK_S = 0.5
 
 
 class InSyncDeps(Struct, frozen=True, kw_only=True):
-    """What the groups of a node share.
+    """Dependencies shared by all volume groups on a node.
 
     Attributes:
-        find_link: `(group id, epoch, node id)` → the link that sends the rounds, if this node has one.
+        find_link: takes a group ID, an epoch and a node ID, and returns this node's replication link to that mirror, if
+            any.
         measure_intact: as `Continuity.measure`.
-        is_unfenced: whether an admin lets this node's writers serve without a leader.
+        is_unfenced: returns whether an admin has allowed this node's writers to serve without a leader.
     """
 
     fsm: StateMachine
@@ -62,28 +66,32 @@ class InSyncDeps(Struct, frozen=True, kw_only=True):
 
 
 class InSyncMirrors:
-    """Lasts for one epoch of `group`."""
+    """Tracks the in-sync mirrors of `group`, and confirms writes, for a single epoch of the group."""
 
     def __init__(self, group: VolumeGroup, deps: InSyncDeps) -> None:
         self._group = group
         self._deps = deps
         self._run = secrets.token_hex(8)
-        # A command of the previous daemon may still be on its way, and a removed mirror may be added again.
+        # Start by waiting for all: the previous daemon's command may still be in flight, and a removed mirror may be
+        # re-added.
         named = () if group.in_sync is None or group.in_sync.epoch != group.epoch else group.in_sync.node_ids
         self._awaited = dict.fromkeys((*group.mirror_ids, *named), trio.current_time())
-        """The mirrors that responses wait for, and since when."""
+        """The mirrors that responses wait for, and the time at which waiting for each began."""
         self._tickets: deque[float] = deque()
         self._changed = trio.Event()
         self._has_ticket = trio.Event()
 
     def issue_ticket(self) -> Ticket:
-        """Return a ticket for all writes up to now, and have them sent."""
+        """Return a ticket that represents all writes so far, and trigger their replication."""
         self._tickets.append(trio.current_time())
         self._has_ticket.set()
         return Ticket(self._group.id, self._group.epoch, self._run, self._tickets[-1])
 
     async def poll(self, ticket: Ticket) -> Confirmed:
-        """Return the progress once it covers the ticket, or after POLL_S. Raises VolumeUnreachable."""
+        """Wait up to POLL_S for the ticket's writes to be confirmed, and return the progress.
+
+        Raises VolumeUnreachable.
+        """
         with trio.move_on_after(POLL_S):
             while ticket.run == self._run and self._compute_confirmed_s() < ticket.at_s:
                 await self._changed.wait()
@@ -94,7 +102,7 @@ class InSyncMirrors:
         return Confirmed(confirmed_s if confirmed_s >= ticket.at_s else None, intact_s)
 
     def notify(self) -> None:
-        """Note a change of a link."""
+        """Wake the waiting tasks after a link's state has changed."""
         self._changed.set()
         self._changed = trio.Event()
 
@@ -110,7 +118,7 @@ class InSyncMirrors:
                 await trio.sleep(_TICK_S)
 
     def _find_group(self) -> VolumeGroup | None:
-        """Return the present row; None if another node may be the writer by now."""
+        """Return the group's current record, or None if another node may have become the writer."""
         state = self._deps.fsm.state
         group = state.volume_groups.get(self._group.id)
         if group is None or group.epoch != self._group.epoch or group.failover or has_lost_writer(state, group):
@@ -139,10 +147,10 @@ class InSyncMirrors:
     # -- rounds
 
     async def _request_rounds(self) -> None:
-        """Start a round for all waiting responses together.
+        """Start replication rounds, batching all waiting responses into one round (group commit).
 
-        Clients that a round has released soon write again. A round that starts with the first of them makes the others
-        wait for two. So it is delayed for them, but never until a response has waited for as long as a round takes.
+        Clients that a round has released soon write again. If the next round started with the first of them, the others
+        would wait for two rounds. It is therefore delayed to include them, but never for longer than a round takes.
         """
         expected, took_s, ended_s = 0, 0.0, -math.inf
         while True:
@@ -164,10 +172,10 @@ class InSyncMirrors:
             self._has_ticket = trio.Event()
             await self._has_ticket.wait()
 
-    # -- the record
+    # -- the in-sync record
 
     def _admit_mirrors(self, group: VolumeGroup) -> None:
-        """Begin to wait for the mirrors that keep up, or for slower ones if responses cannot do without."""
+        """Start waiting for mirrors that keep up, or for slower ones if a mirror is required and none is awaited."""
         state, now_s = self._deps.fsm.state, trio.current_time()
         is_stuck = not self._awaited and requires_mirror(state, group.namespace)
         for node_id in group.mirror_ids:
@@ -188,7 +196,7 @@ class InSyncMirrors:
         ]
         failed = {node_id for node_id in self._awaited if self._has_failed(group, node_id)}
         if failed.issuperset(complete) and requires_mirror(self._deps.fsm.state, group.namespace):
-            # Responses would wait anyway, so these stay the mirrors that may take over.
+            # Responses would wait anyway, so keep these mirrors eligible to take over.
             failed.difference_update(complete)
         wanted = [node_id for node_id in complete if node_id not in failed]
         if (failed or wanted != recorded) and await self._record(group, wanted):
@@ -199,13 +207,15 @@ class InSyncMirrors:
             self.notify()
 
     async def _record(self, group: VolumeGroup, node_ids: Collection[str]) -> bool:
-        """Return whether no other mirror can be promoted automatically any more."""
+        """Record `node_ids` as the in-sync mirrors. Return whether all others are now barred from automatic
+        promotion.
+        """
         command = SetInSync(group.id, group.epoch, group.in_sync_version, tuple(node_ids))
         attempt = await try_command(self._deps.proposer, command)
         return attempt.is_accepted or (not attempt.is_answered and (group.fence == "off" or self._deps.is_unfenced()))
 
     def _has_failed(self, group: VolumeGroup, node_id: str) -> bool:
-        """Return whether to give a mirror up. One that is in sync stays so while no response waits for it."""
+        """Return whether to stop waiting for a mirror. An in-sync mirror is kept while no response waits for it."""
         is_down, is_recorded = is_away(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
         if node_id not in group.mirror_ids or (is_down and not is_recorded):
             return True

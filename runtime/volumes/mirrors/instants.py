@@ -1,8 +1,10 @@
-"""Takes read-only snapshots of several subvolumes that show one instant, while programs write to them.
+"""Takes read-only snapshots of several subvolumes that are consistent with each other, despite ongoing writes.
 
-btrfs creates a snapshot when it commits a transaction, and the snapshot has what a power cut would leave then. So
-snapshots of one transaction are of one instant, and a subvolume that has not changed since its snapshot fits any
-later one. The functions block, and raise OSError.
+btrfs creates a snapshot when it commits a transaction, and the snapshot holds what a power failure would leave at that
+moment. Snapshots from the same transaction therefore show the same instant, and the snapshot of a subvolume that has
+not changed since is consistent with any later one.
+
+The functions block, and raise OSError.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ _START_SYNC = 24
 
 
 class Source(Struct, frozen=True):
-    """A subvolume, and the directory for its snapshots. No two sources may share a directory: the kernel locks it."""
+    """A subvolume and the directory for its snapshots. Sources must not share a directory: the kernel locks it."""
 
     subvolume: Path
     folder: Path
@@ -35,13 +37,13 @@ class Snapshot(Struct, frozen=True):
 
 
 class NestedSubvolume(OSError):
-    """A subvolume has another one inside, which snapshots leave out."""
+    """A subvolume contains another subvolume, which snapshots would omit."""
 
 
 def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
-    """Whether the source, as of the last transaction, is what `snapshot` shows.
+    """Return whether the source, as of the last transaction, still matches `snapshot`.
 
-    The replay of the log after a crash changes files without a trace, so `snapshot` must be of this boot.
+    `snapshot` must be from the current boot, because log replay after a crash changes files without a trace.
     """
     info = btrfs.read_info(source.subvolume)
     return (info.uuid, info.ctransid) == (snapshot.info.parent_uuid, snapshot.info.ctransid)
@@ -50,12 +52,12 @@ def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
 def try_instant(
     sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot], names: Mapping[str, str]
 ) -> dict[str, Snapshot] | None:
-    """Return a snapshot of each source, all of one instant; None if writes came in between, so try again.
+    """Return one snapshot per source, all of the same instant, or None if writes intervened and a retry is needed.
 
     Args:
-        unchanged: earlier snapshots that are used if their sources still match them. The caller must have synced the
-            file system, or writes that are only in memory would be missed.
-        names: by key, those for the new snapshots.
+        unchanged: earlier snapshots to reuse if their sources still match them. The caller must have synced the file
+            system, or writes that are only in memory would be missed.
+        names: the names for the new snapshots, by key.
 
     Raises:
         NestedSubvolume: a snapshot would lack files.
@@ -69,7 +71,7 @@ def try_instant(
         _snapshot_together([(wanted[key].subvolume, path) for key, path in paths.items()])
         taken = {key: Snapshot(path, btrfs.read_info(path)) for key, path in paths.items()}
         for source in wanted.values():
-            # Again, since one may have been created meanwhile.
+            # Check again, since a nested subvolume may have been created in the meantime.
             _refuse_nested(source.subvolume)
         snapshots = {**unchanged, **taken}
         last = max(snapshot.info.otransid for snapshot in snapshots.values())
@@ -86,7 +88,7 @@ def try_instant(
 
 
 def _snapshot_together(pairs: list[tuple[Path, Path]]) -> None:
-    """`pairs`: each subvolume with the path of its snapshot."""
+    """Snapshot several subvolumes, aiming for one transaction. `pairs` holds each subvolume and its snapshot path."""
     if len(pairs) < 2:
         for subvolume, path in pairs:
             btrfs.snapshot(subvolume, path, read_only=True)
@@ -100,8 +102,9 @@ def _snapshot_together(pairs: list[tuple[Path, Path]]) -> None:
     with ThreadPoolExecutor(len(pairs), thread_name_prefix="snapshot") as threads:
         try:
             futures = [threads.submit(take, *pair) for pair in pairs]
-            # Each snapshot begins a commit at once, so they rarely share one by luck. But while an earlier commit
-            # is being written, all of them gather in the next. The new time makes sure that there is one to write.
+            # Each snapshot starts a commit immediately, so they rarely share one by chance. But while an earlier commit
+            # is being written, they all join the next one. Touching the directory ensures that there is an earlier
+            # commit to write.
             os.utime(pairs[0][1].parent)
             btrfs.call(pairs[0][1].parent, btrfs.READ, _START_SYNC, bytes(8))
         finally:

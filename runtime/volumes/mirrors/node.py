@@ -1,4 +1,7 @@
-"""This node's share in the copies of volumes, as a writer and as a mirror. Without any, nothing here wakes."""
+"""Runs volume replication on this node, both for volumes that it writes and for volumes that it mirrors.
+
+It stays completely idle on a node without replicated volumes.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,10 @@ _CLEAN_AGAIN_S = 10.0
 
 
 class NodeMirrors:
-    """Serves the calls of mirrors from its creation on. `caught_up` returns once the replica has caught up."""
+    """Wires up and runs the node's replication components. The constructor registers the mirror's peer services.
+
+    `caught_up` returns once the local cluster state is up to date.
+    """
 
     def __init__(
         self,
@@ -96,7 +102,7 @@ class NodeMirrors:
         nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store, health, self._promises.is_following).serve)
 
     def list_links(self) -> list[tuple[VolumeGroup, Link]]:
-        """Return the links of the groups that this node writes."""
+        """Return the replication links of the volume groups that this node writes."""
         return [(writer.group, link) for writer in self._writers.values() for link in writer.links.values()]
 
     def find_link(self, group_id: str, epoch: int, node_id: str) -> Link | None:
@@ -104,7 +110,7 @@ class NodeMirrors:
         return next((link for link in links if link.node_id == node_id), None)
 
     def measure_lags(self) -> dict[str, dict[str, float]]:
-        """Return `LeaseRequest.lags`."""
+        """Return each mirror's replication lag in seconds, by group and node, for `LeaseRequest.lags`."""
         now_s, lags = trio.current_time(), dict[str, dict[str, float]]()
         for group, link in self.list_links():
             if link.delivered is not None:
@@ -112,11 +118,11 @@ class NodeMirrors:
         return lags
 
     async def wait_for_groups(self) -> None:
-        """Return once this node writes a group."""
+        """Wait until this node is the writer of at least one volume group."""
         await self._has_groups.wait()
 
     def list_lags(self) -> Iterator[tuple[str, float]]:
-        """Yield the volumes that this node has as a mirror, each with the age of its data in seconds."""
+        """Yield each volume that this node mirrors, with the age of its replicated data in seconds."""
         for group in self._fsm.state.volume_groups.values():
             for volume, key in group.keys.items() if self._node_id in group.mirror_ids else ():
                 if (held := self.store.get_round(key)) is not None:
@@ -124,7 +130,7 @@ class NodeMirrors:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        # A replica that is behind may show this node as the writer of a group that it has since received.
+        # A stale state may show this node as the writer of a group that it now only mirrors.
         await self._caught_up()
         self._promises.begin()
         changed, seen = trio.Event(), _select_tables(self._fsm.state)
@@ -177,5 +183,5 @@ class NodeMirrors:
 
 
 def _select_tables(state: State) -> tuple[object, ...]:
-    """Return the parts of the state that decide this node's work; compare them by identity."""
+    """Return the state tables that determine this node's replication work. Compare them by identity."""
     return state.volume_groups, state.mirror_discards, state.live_copies if state.volume_groups else None

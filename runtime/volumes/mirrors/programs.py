@@ -1,4 +1,4 @@
-"""Runs `btrfs send` and `btrfs receive`, each with a socket for its stream."""
+"""Runs `btrfs send` and `btrfs receive`, connecting each program's data stream to a socket."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from runtime.system_calls import create_memory_file
 _BUFFER_BYTES = 1 << 20
 _MESSAGE_BYTES = 400
 _PASSING = ("No space left on device", "Disk quota exceeded", "Read-only file system", "Cannot allocate memory")
-"""Errors that a full copy would meet, too."""
+"""Errors that are not caused by the incremental stream, so a full copy would hit them too."""
 _OF_ATTRIBUTE = re.compile(
     r"ERROR: lsetxattr (?P<file>.*?) (?P<name>(?:user|trusted|security|system|btrfs)\.[^=]*)"
     r"=.* failed: (?P<cause>[^\n]*)",
     re.DOTALL,
 )
-"""btrfs prints the attribute's value, which is user data."""
+"""Matches a failure to set an extended attribute. btrfs prints the value, which is user data and must be left out."""
 
 
 class ProgramFailed(OSError):
-    """`btrfs` has failed. If `blames_stream`, a full copy may succeed where this increment did not."""
+    """A `btrfs` command failed. If `blames_stream` is true, a full copy may succeed where this increment did not."""
 
     def __init__(self, message: str, *, blames_stream: bool) -> None:
         super().__init__(message)
@@ -36,7 +36,7 @@ class ProgramFailed(OSError):
 
 
 class Program:
-    """A running `btrfs`. `socket` is the daemon's end of its stream."""
+    """A running `btrfs` process. `socket` is the daemon's end of its data stream."""
 
     def __init__(self, verb: str, process: trio.Process, stream: trio.socket.SocketType, errors: IO[bytes]) -> None:
         self.socket = stream
@@ -45,7 +45,7 @@ class Program:
         self._errors = errors
 
     async def finish(self) -> None:
-        """End the stream, and wait for the program's end. Raises ProgramFailed."""
+        """Close the stream, and wait for the program to exit. Raises ProgramFailed."""
         self.socket.close()
         if not (status := await self._process.wait()):
             return
@@ -56,7 +56,7 @@ class Program:
 
 
 def explain_failure(verb: str, status: int, output: str) -> ProgramFailed:
-    """Return the error for the exit status and the error output of `btrfs`."""
+    """Build the exception for a failed `btrfs` command from its exit status and error output."""
     if (found := _OF_ATTRIBUTE.search(output)) is not None:
         cause = found["cause"]
         text = f"the extended attribute {found['name']!r} of {found['file'][-_MESSAGE_BYTES:]!r} cannot be set: {cause}"
@@ -74,13 +74,13 @@ def explain_failure(verb: str, status: int, output: str) -> ProgramFailed:
 
 
 def start_send(snapshot: Path, parent: Path | None) -> AbstractAsyncContextManager[Program]:
-    """Start to write a snapshot, or its difference from `parent`, to the socket. Raises OSError."""
+    """Start `btrfs send` for a snapshot, incrementally from `parent` if given. Raises OSError."""
     return _start("send", [*(() if parent is None else ("-p", str(parent))), str(snapshot)])
 
 
 def start_receive(folder: Path, lock: int) -> AbstractAsyncContextManager[Program]:
-    """Start to create the socket's snapshot in `folder`. The program inherits the descriptor `lock`. Raises OSError."""
-    # The stream has paths and links that apps have chosen, and the program runs as root.
+    """Start `btrfs receive` to create a snapshot in `folder`. It inherits the descriptor `lock`. Raises OSError."""
+    # Use a chroot: the stream contains paths and links chosen by apps, and the program runs as root.
     return _start("receive", ["--chroot", str(folder)], inherited=(lock,))
 
 
@@ -104,6 +104,6 @@ async def _start(verb: str, arguments: Sequence[str], *, inherited: Sequence[int
         finally:
             if process.returncode is None:
                 process.kill()
-                # Its snapshot cannot be deleted before.
+                # Wait for the exit, because its snapshot cannot be deleted before then.
                 with trio.CancelScope(shield=True):
                     await process.wait()

@@ -1,4 +1,7 @@
-"""Reports the rounds that this node has as a mirror, and makes volumes of them. Methods raise VolumeError."""
+"""Promotes a mirror's replicated snapshots to writable volumes, and reports which snapshots it has.
+
+A round is a set of snapshots of a volume group at one instant. Methods raise VolumeError.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +31,9 @@ log = structlog.get_logger()
 
 
 Complete = Callable[[str, HeldRound, str, Path], Awaitable[None]]
-"""`(key, round, engine name, directory)` → adds the later writes that this node has to a new copy.
-Raises VolumeError."""
+"""A function of `(key, round, engine name, directory)` that applies any later writes that this node has to a new copy.
+Raises VolumeError.
+"""
 
 
 class Promoter:
@@ -43,7 +47,7 @@ class Promoter:
         self._one_at_a_time = trio.Lock()
 
     async def report(self, keys: list[str]) -> dict[str, MirrorStatus]:
-        """Handle MIRROR_STATUS."""
+        """Handle MIRROR_STATUS: return the newest complete round for each volume key."""
         await self._open()
         now, rounds = read_stamp(), {key: self._store.get_round(key) for key in keys}
         return {
@@ -59,7 +63,7 @@ class Promoter:
         }
 
     async def prepare(self, request: PrepareRequest) -> dict[str, str]:
-        """Handle PREPARE."""
+        """Handle PREPARE: create writable volumes from the requested round, and return their engine names."""
         await self._open()
         group, node_id = self._provider.state().volume_groups.get(request.group), self._provider.node_id
         if group is None or group.epoch != request.epoch or node_id not in group.mirror_ids:
@@ -70,7 +74,7 @@ class Promoter:
             if held is None or held.id != request.rounds.get(volume):
                 raise VolumeNotHere(f"node {node_id} does not have that snapshot of volume {volume!r}")
             rounds[key] = held
-        # A user may delete the copies of an attempt that was given up, so the next attempt needs other names.
+        # A user may delete the copies of an abandoned attempt, so each attempt needs different names.
         attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"
         with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
             if has_durable_routes(self._provider.state(), group.namespace):
@@ -82,7 +86,10 @@ class Promoter:
             }
 
     async def keep_round(self, request: KeepRequest) -> None:
-        """Handle KEEP_ROUND. All volumes of the group are kept, since they belong together."""
+        """Handle KEEP_ROUND: retain this mirror's data, which is newer than the writer's, as separate copies.
+
+        All volumes of the group are retained, since they belong together.
+        """
         await self._open()
         provider = self._provider
         state = provider.state()
@@ -109,10 +116,10 @@ class Promoter:
             await provider.record(group.volumes[0], ReportCopies(provider.node_id, found=tuple(found)))
 
     async def create_volume(self, key: str, held: HeldRound, occasion: str, *, is_last: bool = False) -> str:
-        """Create an engine's volume from a round, and return its name. The same arguments get the same volume.
+        """Create an engine volume from a round, and return its name. The same arguments return the same volume.
 
-        Unless the cluster records the volume soon, it becomes a kept copy. `is_last`: whether the round has all writes,
-        as in a handover.
+        Unless the cluster records the volume soon, it becomes a retained ("kept") copy. `is_last` says whether the
+        round includes all writes, as in a planned move.
         """
         provider, seed = self._provider, f"{key} {held.snapshot} {occasion}"
         name = unique_name(provider.cluster_id, provider.node_id, held.volume, seed, pooled=True)

@@ -1,4 +1,4 @@
-"""Receives the rounds of the groups for which this node is a mirror."""
+"""The mirror's side of volume replication: receives rounds (consistent sets of snapshots) from a writer."""
 
 from __future__ import annotations
 
@@ -27,17 +27,20 @@ from runtime.volumes.pool.pool import PoolUnavailable
 log = structlog.get_logger()
 
 _ROOM_BYTES = 2 * SLICE_BYTES
-"""What must be free before each slice. A copy must not take the last space from the volumes that are written here."""
+"""Free space required before each slice. Replicas must not take the last space from volumes that are written here."""
 _MOST_UNSYNCED_SLICES = 8
-"""Bounds the dirty pages of a large copy, behind which the syncs of Raft and of apps would wait."""
+"""Limits the dirty pages of a large transfer, which would delay the fsyncs of Raft and of apps."""
 
 
 class _Refused(Exception):
-    """The sender is not the group's writer as this node knows it, or its round cannot be used."""
+    """The sender is not the group's writer in this node's state, or its round is unusable."""
 
 
 class Receiver:
-    """`state` returns the present state of this node's replica. `is_following` is that of Promises."""
+    """Receives replication streams, and records each complete round.
+
+    `state` returns the local cluster state. `is_following` is `Promises.is_following`.
+    """
 
     def __init__(
         self,
@@ -55,9 +58,9 @@ class Receiver:
         self._unsynced_slices = 0
 
     async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
-        """Handle a stream of `wire.SERVICE` until it ends, or another one for the same volumes begins."""
+        """Handle a `wire.SERVICE` stream until it ends, or until another stream for the same volumes starts."""
         wire = Wire(stream)
-        # The writer notices a broken connection by itself, and reports it.
+        # The writer detects and reports a broken connection itself.
         with suppress(PeerError, FrameError):
             try:
                 follow = msgspec.convert(body, Follow)
@@ -97,7 +100,7 @@ class Receiver:
                     self._check_writer(peer, follow)
                     held = await self._record(follow, offer, held)
             except Exception:
-                # Whatever the cause, half a round must not keep its space. `serve` reports the error.
+                # Whatever the cause, free the space of the partial round. `serve` reports the error.
                 await self._remove_unfinished(follow)
                 raise
 
@@ -106,7 +109,7 @@ class Receiver:
         return frozenset(() if group is None else (group.keys[name] for name in self._health.list_rebuilds(group)))
 
     async def _verify_rebuilt(self, offer: Offer, wire: Wire) -> None:
-        """Read full copies back from the disk, before they replace damaged ones."""
+        """Verify full copies by reading them back from disk, before they replace damaged replicas."""
         for part in offer.parts:
             if part.key in offer.rebuilt:
                 snapshot = self._store.get_folder(part.key) / part.snapshot
@@ -139,7 +142,8 @@ class Receiver:
                     lack = await self._make_room()
                     self._unsynced_slices += 1
                     if lack is not None:
-                        # The slice is on its way, and the writer listens only after it.
+                        # The slice is already in flight, and the writer reads a reply only after sending it, so discard
+                        # it.
                         program.socket.shutdown(trio.socket.SHUT_WR)
                     took_all = await wire.receive_slice(program.socket)
                     is_last = (await wire.receive(SliceEnd)).is_last
@@ -153,7 +157,7 @@ class Receiver:
                     await wire.send(Reply(stamp=read_stamp()))
 
     async def _make_room(self) -> OSError | None:
-        """Return why the pool has no room for a slice; None if it has."""
+        """Make space in the pool for the next slice. Return the error if that fails, otherwise None."""
         # btrfs counts data as used only after a commit.
         if self._unsynced_slices < _MOST_UNSYNCED_SLICES:
             with suppress(OSError):
@@ -167,7 +171,7 @@ class Receiver:
         return None
 
     async def _record(self, follow: Follow, offer: Offer, held: dict[str, list[str]]) -> dict[str, list[str]]:
-        """Record a round whose snapshots are durable, and delete what it replaces. Returns the remaining snapshots."""
+        """Record a round whose snapshots are durable, delete those that it replaces, and return the remaining ones."""
         volumes = {key: volume for volume, key in follow.keys.items()}
         since = advance(offer.stamp, offer.after_s)
         rounds = {
@@ -196,7 +200,7 @@ class Receiver:
         return kept
 
     async def _remove_unfinished(self, follow: Follow) -> None:
-        """Free the space of a round that has failed. The writer may not come back, and the pool may be full."""
+        """Free the space of a failed round now, since the writer may not come back and the pool may be full."""
         try:
             for key in follow.keys.values():
                 await self._store.list_whole(key)

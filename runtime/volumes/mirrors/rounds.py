@@ -1,6 +1,7 @@
-"""Takes the rounds of a group on its writer, and keeps the snapshots that mirrors need as parents.
+"""Takes a volume group's replication rounds on its writer. A round is a set of snapshots of one instant.
 
-Rounds are taken when a link asks for one, so a mirror that is dead or busy causes no snapshots.
+It also keeps the older snapshots that mirrors need as parents for incremental sends. Rounds are taken only when a
+replication link asks for one, so a dead or busy mirror causes no snapshots.
 """
 
 from __future__ import annotations
@@ -24,21 +25,21 @@ from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 log = structlog.get_logger()
 
 _FREE_ATTEMPTS = 6
-"""How often an instant is tried before the containers are frozen for it."""
+"""How many attempts at a consistent set of snapshots are made before the containers are frozen."""
 _FROZEN_ATTEMPTS = 3
 _SHORT_ROOM = 1.0
-"""The `Disk.room` below which snapshots give way to apps: 5 % free, and at most 5 GiB."""
+"""The `Disk.room` below which snapshots are deleted to leave space for apps: 5 % free, capped at 5 GiB."""
 MOST_INHERITED = 6
-"""Of the snapshots that a writer finds at its start, so many wait for mirrors that have not said what they have."""
+"""How many of the snapshots found at startup are kept for mirrors that have not yet reported what they have."""
 
 
 class Round(Struct, frozen=True, kw_only=True):
-    """Snapshots of one instant, by key.
+    """A set of snapshots of one instant, by volume key.
 
     Attributes:
-        id: stays the same while no volume changes.
-        at_s: the snapshots have all that was written before this time, by trio's clock.
-        data_at_s: the same in Unix seconds.
+        id: stays the same as long as no volume changes.
+        at_s: the snapshots include all writes before this time, by trio's clock.
+        data_at_s: the same time in Unix seconds.
     """
 
     id: str
@@ -52,13 +53,15 @@ class Round(Struct, frozen=True, kw_only=True):
 
 
 class Rounds:
-    """The caller must hold the keys. Methods raise OSError, and PoolUnavailable.
+    """Takes and prunes the snapshots of one volume group.
+
+    The caller must hold the volume keys in the store. Methods raise OSError and PoolUnavailable.
 
     Args:
         subvolumes: the live data, by key.
-        list_mirrors: returns the nodes that are the group's mirrors now.
-        find_switches: returns the files that freeze the group's containers.
-        is_exact: returns whether responses rely on a round having every earlier write.
+        list_mirrors: returns the group's current mirror nodes.
+        find_switches: returns the cgroup files that freeze the group's containers.
+        is_exact: returns whether responses rely on each round including every earlier write.
     """
 
     def __init__(
@@ -83,15 +86,17 @@ class Rounds:
         self._needs_pruning = False
         self._has_frozen = False
         self._pins: dict[str, set[str]] = {}
-        """By mirror, the snapshots that it has last received, and those on their way to it."""
+        """By mirror, the snapshots that it last received, and those in transit to it."""
         self._on_mirror: dict[str, Mapping[str, Sequence[str]]] = {}
         self._engine_names = {key: path.parent.name for key, path in subvolumes.items()}
         self._run, self._number = lineage.mint_run(), 0
         self._taken: dict[str, dict[str, int]] = {}
-        """By key, the runs of `lineage`. The disk has them as of the start, and the newest snapshot says the rest."""
+        """By key, the highest snapshot number of each run; see `lineage`. It is saved to disk only at startup, since
+        the newest snapshot's name supplies the rest.
+        """
 
     async def open(self) -> None:
-        """Find the snapshots of earlier runs and epochs, unless that was done."""
+        """Load the snapshots of earlier runs and epochs, unless they are already loaded."""
         async with self._lock:
             if not self._held:
                 await self._store.open()
@@ -103,18 +108,19 @@ class Rounds:
                     if self._taken[key] != stored:
                         await self._store.write_taken(key, self._taken[key])
                 self._held = held
-                # A mirror that is away has an old one, and the others one of the last two.
+                # Keep the oldest and the newest: an unreachable mirror has an old snapshot, and the others have one of
+                # the last two.
                 self._inherited = {
                     name for names in self._held.values() for name in (*names[: MOST_INHERITED - 2], *names[-2:])
                 }
 
     def note_held(self, node_id: str, held: Mapping[str, Sequence[str]]) -> None:
-        """Note the snapshots that a mirror has by key, oldest first, while nothing is on its way to it."""
+        """Record a mirror's snapshots, by key and oldest first. Call this only while nothing is in transit to it."""
         self._on_mirror[node_id] = held
         self._pins[node_id] = {name for key in self._sources if (name := self.find_parent(node_id, key))}
 
     def find_forgotten(self, node_id: str) -> dict[str, str]:
-        """Return by key the mirror's newest snapshot, if this writer has taken it and its disk has lost it since."""
+        """Return, by key, the mirror's newest snapshot if this writer took it but has since lost it from its disk."""
         newest = {key: names[-1] for key, names in self._on_mirror[node_id].items() if names and key in self._sources}
         return {
             key: name
@@ -130,7 +136,7 @@ class Rounds:
         return next((name for name in reversed(self._held[key]) if self.has_snapshot(node_id, key, name)), "")
 
     def list_shared(self, node_id: str) -> frozenset[str]:
-        """Return what a mirror should keep, to exchange increments with the others if the writer is lost."""
+        """Return the snapshots that a mirror should keep to sync incrementally with other mirrors after a failover."""
         shared: set[str] = set()
         for other in set(self._list_mirrors()) - {node_id}:
             shared |= self._pins.get(other, set())
@@ -142,29 +148,30 @@ class Rounds:
         return frozenset(shared)
 
     async def take(self, node_id: str, not_before_s: float, *, is_new: bool = False) -> Round:
-        """Return a round with all writes before a time of trio's clock. It stays until the next `note_held`.
+        """Return a round that includes all writes before `not_before_s` (trio's clock).
 
-        With `is_new`, it has new snapshots also of unchanged volumes, which a mirror can receive beside its old ones.
+        The round is kept until the next `note_held` for this mirror. If `is_new` is true, even unchanged volumes get
+        new snapshots, which a mirror can receive alongside its old ones.
         """
         async with self._lock:
             if is_new:
                 self._newest = None
             if self._newest is None or self._newest.at_s < not_before_s:
-                # Before the snapshots, whose commit then serves for the deletions, too.
+                # Prune first, so that the snapshots' commit also covers the deletions.
                 await self._prune()
                 self._newest = await self._take(not_before_s)
             self._pins[node_id] |= self._newest.names
             return self._newest
 
     async def record_own(self, round_id: str, keys: Mapping[str, str], epoch: int, since: Stamp) -> bool:
-        """Record the newest round as if this node had received it. Returns False if that is not `round_id`.
+        """Record the newest round as if this node had received it. Return False if that round is not `round_id`.
 
-        After a handover, the former writer removes its live data, and may be off before it gets a round. These
-        snapshots are then all that is left if the new writer is lost.
+        After a handover, the former writer removes its live data, and may be shut down before it receives a round.
+        These snapshots are then the only data left if the new writer is lost.
 
         Args:
-            keys: by volume.
-            since: a moment before the round was taken.
+            keys: the key of each volume.
+            since: a timestamp from before the round was taken.
         """
         async with self._lock:
             if (newest := self._newest) is None or newest.id != round_id:
@@ -189,9 +196,10 @@ class Rounds:
             await self._store.drop_rounds(self._sources)
 
     async def give_way(self, node_id: str) -> None:
-        """If the pool is nearly full, delete the snapshots that wait for a mirror which is away.
+        """Delete the snapshots kept for an unreachable mirror if the pool is nearly full.
 
-        They hold all that was overwritten since, and the apps need the space more. The mirror then gets a full copy.
+        They retain all data that has been overwritten since, and the apps need the space more. The mirror then gets a
+        full copy.
         """
         async with self._lock:
             if self._pins.get(node_id) == set() or self._store.pool.measure().room >= _SHORT_ROOM:
@@ -199,7 +207,8 @@ class Rounds:
             log.warning("copy_base_dropped", node=node_id, reason="the storage pool is nearly full")
             self.note_held(node_id, {})
             for key, taken in self._taken.items():
-                # The newest snapshot may go. If the pool is too full even for this, the mirror gets a kept copy later.
+                # Save the lineage, since the newest snapshot may be deleted. If the pool is too full even for this, the
+                # mirror later retains a needless copy.
                 with suppress(OSError):
                     await self._store.write_taken(key, taken)
             if self._newest is not None and not any(self._newest.names <= pins for pins in self._pins.values()):
@@ -207,7 +216,8 @@ class Rounds:
             await self._prune()
 
     async def _take(self, not_before_s: float) -> Round:
-        # Each attempt costs commits, which a kernel that needs the freeze would waste in every round.
+        # Try fewer times if freezing was needed before: each attempt costs commits, which would be wasted in every
+        # round.
         free_attempts = 2 if self._has_frozen else _FREE_ATTEMPTS
         switches: Sequence[Path] = ()
         for attempt in range(free_attempts + _FROZEN_ATTEMPTS):
@@ -226,8 +236,8 @@ class Rounds:
     async def _try(self, not_before_s: float) -> Round | None:
         earlier = {} if self._newest is None else self._newest.snapshots
         at_s, unchanged = trio.current_time(), dict[str, Snapshot]()
-        # Only a commit shows changes. Volumes that keep changing get by with that of their snapshots. But a
-        # snapshot alone may leave out a page that was written again while the kernel was writing it back.
+        # Changes are visible only after a commit. If all volumes keep changing, the snapshots' own commit is enough.
+        # But a snapshot alone may miss a page that was modified again while the kernel was writing it back.
         if not self._are_all_changing or self._is_exact():
             at_s = await self._store.sync(not_before_s)
             unchanged = await self._store.run_blocking(self._select_unchanged, earlier)
@@ -271,7 +281,7 @@ class Rounds:
 
 
 def _is_repetition(new: Snapshot, earlier: Snapshot | None) -> bool:
-    """Whether both snapshots show the same state of the same subvolume."""
+    """Return whether both snapshots show the same state of the same subvolume."""
     if earlier is None:
         return False
     return (new.info.parent_uuid, new.info.ctransid) == (earlier.info.parent_uuid, earlier.info.ctransid)

@@ -1,4 +1,7 @@
-"""Sends the rounds of a group to one mirror. Each link has its own connection and pace, so none delays another."""
+"""The writer's side of volume replication: sends a group's rounds (consistent snapshot sets) to one mirror.
+
+Each link has its own connection and pace, so a slow mirror does not delay the others.
+"""
 
 from __future__ import annotations
 
@@ -28,20 +31,20 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 _RECORD_S = 600.0
-"""How long a mirror may take to bring a round to its disk. After a first copy, that can be gigabytes."""
+"""Timeout for a mirror to sync a round to its disk. After an initial copy, that can mean gigabytes."""
 _FIRST_PAUSE_S = 0.25
 _LONGEST_PAUSE_S = 4.0
 _LONGEST_PAUSE_AFTER_DATA_S = 300.0
 _BYTES_PER_SECOND_OF_PAUSE = 16 << 20
-"""A large transfer that fails is repeated later than a small one, so that it does not occupy the network all day."""
+"""Scales the retry delay with the bytes sent, so that a large failing transfer does not occupy the network all day."""
 _FAILURES_BEFORE_FULL_COPY = 2
 _LOG_AGAIN_S = 60.0
 AWAY_S = 30.0
-"""How long a mirror fails before its snapshots may give way to the apps."""
+"""How long a mirror must be failing before the snapshots kept for it may be deleted to free space."""
 
 
 class Delivery(Struct, frozen=True, kw_only=True):
-    """A round that the mirror has recorded. `at_s` is that of the Round, and `duration_s` counts from then."""
+    """A round that the mirror has recorded. `at_s` is `Round.at_s`, and `duration_s` is measured from then."""
 
     round: str
     at_s: float
@@ -57,20 +60,20 @@ class _MirrorFailed(Exception):
 
 
 class Link:
-    """The connection to the mirror on `node_id`. Times are by trio's clock.
+    """The replication link to the mirror on `node_id`. Times use trio's clock.
 
-    Rounds begin at multiples of `period_s`, or of the result of `get_interval_s` if that is above the default.
+    Rounds start at multiples of `period_s`, or of the result of `get_interval_s` if that is above the default.
 
     Attributes:
-        delivered: the last round; None before the first of this link.
-        is_current: whether the mirror has a round of this epoch; None until it has said so.
+        delivered: the last delivered round; None until this link has delivered one.
+        is_current: whether the mirror has a round from this epoch; None until it has reported.
         problem: why the last attempt failed; "" once a round has arrived.
-        needs_person: whether that problem lasts until somebody changes the volume.
-        failing_s, failed_s: the first and the last failure since a round arrived.
-        rebuilding: the keys of which the mirror wants a full copy, because its own is damaged.
-        heard_at_s: when the mirror last answered, or else the link began.
+        needs_person: whether the problem persists until a user changes the volume.
+        failing_s, failed_s: the times of the first and the last failure since a round arrived.
+        rebuilding: the keys for which the mirror requests a full copy, because its replica is damaged.
+        heard_at_s: when the mirror last responded, or else when the link started.
         confirmed_s: if the mirror is promoted, it has all writes before this time.
-        unanswered_since_s: since when the mirror has owed progress; infinite while it is this node's turn.
+        unanswered_since_s: since when the link has been waiting for the mirror; infinite while it is not waiting.
     """
 
     def __init__(
@@ -102,22 +105,22 @@ class Link:
         self._hurry = trio.Event()
         self._changed = trio.Event()
         self._stamps: deque[tuple[float, Stamp]] = deque()
-        """The mirror's stamps of this connection, with the times of their arrival."""
+        """The timestamps that the mirror sent on this connection, with their arrival times."""
         self._bad_streams = 0
         self._sent_bytes = 0
-        """Since the last round that arrived."""
+        """Bytes sent since the last delivered round."""
 
     async def wait_changed(self) -> None:
-        """Return after the next round, failure or greeting of the mirror."""
+        """Wait for the next delivered round, failure or initial reply from the mirror."""
         await self._changed.wait()
 
     def hurry(self) -> None:
-        """Send a round with all writes up to now, without waiting for the period."""
+        """Request a round with all writes so far, without waiting for the next period."""
         self._wanted_s = trio.current_time()
         self._hurry.set()
 
     async def deliver(self) -> Delivery:
-        """Hurry, and return when that round has arrived."""
+        """Request an immediate round, and wait until the mirror has it."""
         self.hurry()
         wanted_s = self._wanted_s
         while self.delivered is None or self.delivered.at_s < wanted_s:
@@ -141,7 +144,7 @@ class Link:
             await trio.sleep(max(pauses.next_s(), wasted_s))
 
     async def _attempt(self) -> None:
-        """Send rounds over one connection, until the mirror fails. Raises the errors of this node's pool."""
+        """Send rounds over one connection until the mirror fails. Errors from this node's pool are propagated."""
         await self._rounds.open()
         self._expect_progress()
         try:
@@ -188,7 +191,7 @@ class Link:
                 await self._wait_until_due(taken.at_s)
 
     async def _wait_until_due(self, last_s: float) -> None:
-        """Wait for the round after the one of `last_s`. A user may shorten the interval meanwhile."""
+        """Wait until the round after the one at `last_s` is due. A user may shorten the interval during the wait."""
         while not self._hurry.is_set():
             interval_s = self._get_interval_s()
             step_s = self._period_s if interval_s == SYNC_INTERVAL_S else interval_s
@@ -250,7 +253,7 @@ class Link:
                 size_bytes, is_last = await wire.send_slice(program.socket)
                 self._sent_bytes += size_bytes
                 if is_last:
-                    # The stream of a program that has failed also ends, and must not count as whole.
+                    # Check the exit status: a failed program's stream also ends, and must not count as complete.
                     await program.finish()
                 await wire.send(SliceEnd(is_last))
                 await self._read_reply(wire, _RECORD_S)

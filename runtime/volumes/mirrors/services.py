@@ -1,4 +1,7 @@
-"""What the leader, a group's writer and its mirrors ask of each other. All calls raise VolumeError."""
+"""The peer services of volume replication, between the leader, a volume group's writer and its mirrors.
+
+A round is a set of snapshots of the group's volumes at one instant. All calls raise VolumeError.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,12 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     """The newest complete round of one volume on a mirror.
 
     Attributes:
-        round: is equal for volumes whose snapshots are of one instant.
+        round: the round's ID, which is equal for volumes whose snapshots are of the same instant.
         epoch: the group's epoch in which the round was sent, or last confirmed as unchanged.
-        data_at_s: up to which time it has the writer's data, in Unix seconds by the writer's clock.
-        age_s: how long ago that was, at most, by the mirror's clock.
-        promised_s: for how much longer the writer may serve on this node's word; negative if that time has passed.
+        data_at_s: the time up to which it has the writer's data, in Unix seconds by the writer's clock.
+        age_s: an upper bound on the age of that data, by the mirror's clock.
+        promised_s: how much longer the writer may serve on this node's promise not to be promoted; negative if that has
+            expired.
         snapshot: the name of the volume's snapshot, which is the same on the writer.
     """
 
@@ -29,11 +33,11 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
 
 
 class PrepareRequest(Struct, frozen=True, kw_only=True):
-    """Asks a mirror for writable copies of all volumes of a group.
+    """Asks a mirror to create writable copies of all volumes of a group.
 
     Attributes:
-        rounds: by volume, the round to use. The request is refused if the mirror no longer has it.
-        failover: the id of the failover that the copies are for; 0 for a handover.
+        rounds: the round to use, by volume. The request is rejected if the mirror no longer has it.
+        failover: the ID of the failover that the copies are for; 0 for a handover (a planned move).
         intact_s: for a handover, as in `Confirmed`.
     """
 
@@ -45,18 +49,18 @@ class PrepareRequest(Struct, frozen=True, kw_only=True):
 
 
 class KeepRequest(Struct, frozen=True):
-    """Asks a mirror to make kept copies of its round of `group`, because that is newer than the data on `writer`."""
+    """Asks a mirror to retain its round of `group` as separate copies, because it is newer than `writer`'s data."""
 
     group: str
     writer: str
 
 
 class LeaseRequest(Struct, frozen=True):
-    """Asks the leader for leases.
+    """Asks the leader for the leases that let a node keep serving its replicated volumes.
 
     Attributes:
-        copies: by engine name, the volume that containers of the node mount there.
-        lags: by group and mirror, the seconds by which the mirror is behind at most, as far as that is known.
+        copies: maps the engine name of each copy that the node's containers mount to its volume.
+        lags: by group and mirror, an upper bound on the mirror's lag in seconds, where known.
     """
 
     node_id: str
@@ -65,7 +69,10 @@ class LeaseRequest(Struct, frozen=True):
 
 
 class PromiseRequest(Struct, frozen=True):
-    """Asks a mirror not to be promoted for the length of a lease. `epochs`: by id, the groups that `node_id` writes."""
+    """Asks a mirror to promise not to be promoted for the length of a lease.
+
+    `epochs` maps the ID of each group that `node_id` writes to its epoch.
+    """
 
     node_id: str
     epochs: dict[str, int]
@@ -77,7 +84,7 @@ class TicketRequest(Struct, frozen=True):
 
 
 class Ticket(Struct, frozen=True):
-    """Stands for a group's writes up to `at_s`. That time is by a clock which only tickets of the same `run` share."""
+    """Represents a group's writes up to `at_s`. Times are comparable only between tickets of the same `run`."""
 
     group: str
     epoch: int
@@ -86,11 +93,12 @@ class Ticket(Struct, frozen=True):
 
 
 class Confirmed(Struct, frozen=True):
-    """A writer's progress.
+    """A writer's progress in replicating its writes.
 
     Attributes:
-        until_s: the writes of tickets up to this time may be acknowledged; None if those of the polled one may not.
-        intact_s: the volumes have lost no write for so many seconds.
+        until_s: the writes of tickets up to this time may be acknowledged; None if the polled ticket is not confirmed
+            yet.
+        intact_s: the number of seconds for which the volumes have lost no write.
     """
 
     until_s: float | None
@@ -99,19 +107,22 @@ class Confirmed(Struct, frozen=True):
 
 POLL_S = 2.0
 TAKE_TICKET = Service("volume.take_ticket", TicketRequest, Ticket, 3.0, VOLUME_ERRORS)
-"""Asked of a group's writer, which responds at once and starts a round."""
+"""Served by a group's writer, which returns a ticket immediately and starts a round."""
 POLL_TICKET = Service("volume.poll_ticket", Ticket, Confirmed, POLL_S + 3.0, VOLUME_ERRORS)
 """Responds when the ticket is confirmed, or after POLL_S."""
 MIRROR_STATUS = Service("volume.mirror_status", list[str], dict[str, MirrorStatus], 2.0, VOLUME_ERRORS)
-"""Takes keys (`VolumeGroup.keys`), and answers by key. Those without a complete round are left out."""
+"""Takes volume keys (`VolumeGroup.keys`), and returns the status by key. Keys without a complete round are omitted."""
 PREPARE = Service("volume.prepare", PrepareRequest, dict[str, str], 30.0, VOLUME_ERRORS)
-"""Answers with the engine's names of the new copies, by volume. The same request gets the same copies."""
+"""Returns the engine names of the new copies, by volume. Repeating a request returns the same copies."""
 KEEP_ROUND = Service("volume.keep_round", KeepRequest, NOTHING, 60.0, VOLUME_ERRORS)
-"""Answers once the cluster has the copies. Older versions lack it, and so get no round that would replace theirs."""
+"""Responds once the cluster has recorded the copies. Older versions lack this service, so they are sent no round that
+would replace theirs.
+"""
 VERIFY_REPLICAS = Service("volume.verify_replicas", list[str], list[str], 60.0, VOLUME_ERRORS)
-"""Takes volumes, reads their replicas for some seconds, and returns the damaged ones, whose rebuild is then due."""
+"""Takes volume names, reads their replicas for a few seconds, and returns the damaged ones, which are then rebuilt."""
 LEASE = Service("volume.lease", LeaseRequest, dict[str, float], 2.0, VOLUME_ERRORS)
-"""Asked of the leader. By engine name, the seconds for which containers may serve with it, counted from before the
-request. Copies that get no lease are left out. A node that does not lead raises VolumeUnreachable."""
+"""Served by the leader. Returns, by engine name, how many seconds containers may serve with each copy, counted from
+before the request. Copies that get no lease are omitted. A node that is not the leader raises VolumeUnreachable.
+"""
 PROMISE = Service("volume.promise", PromiseRequest, list[str], 2.0, VOLUME_ERRORS)
-"""Asked of mirrors while no leader answers. Answers with the ids of the groups that the promise is for."""
+"""Sent to mirrors while no leader responds. Returns the IDs of the groups that the promise covers."""

@@ -1,12 +1,13 @@
-"""This node's snapshots for rounds, and its record of the received ones.
+"""Stores this node's volume replication snapshots, and the record of which received ones are complete.
 
-    <pool>/mirrors/KEY/NAME    a snapshot of the volume with that key: taken here, or received
-    <pool>/mirrors/.taken-KEY  on a writer, what `lineage` remembers of the snapshots that were taken here
-    <pool>/mirrors/.intact-KEY on a writer, what `continuity` remembers
-    <pool>/mirrors/.record     the received snapshots that are complete and durable, and the round of each volume
+    <pool>/mirrors/KEY/NAME    a snapshot of the volume with that key, either taken here or received
+    <pool>/mirrors/.taken-KEY  on a writer, the `lineage` record of the snapshots taken here
+    <pool>/mirrors/.intact-KEY on a writer, the `continuity` record
+    <pool>/mirrors/.record     the received snapshots that are complete and durable, and each volume's round
 
-Only the record tells that a received snapshot is whole: `btrfs receive` marks it as complete before its data is on the
-disk. The record is one file, so a round is recorded for all its volumes or for none. Methods raise OSError.
+A round is a set of snapshots of one instant. Only the record proves that a received snapshot is complete, because
+`btrfs receive` marks it as finished before its data is on disk. The record is a single file, so a round is recorded
+atomically for all its volumes. Methods raise OSError.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class HeldRound(Struct, frozen=True, kw_only=True):
 
     Attributes:
         snapshot: the name of its snapshot.
-        since: the writer had this data at that moment, or later.
+        since: a local timestamp; the data was current on the writer at that time or later.
         data_at_s: as in MirrorStatus.
     """
 
@@ -55,7 +56,7 @@ class HeldRound(Struct, frozen=True, kw_only=True):
 
 
 class Received(Struct, frozen=True):
-    """The complete snapshots that a node has received of one volume, oldest first. A writer has no `round`."""
+    """The complete snapshots of one volume that a node has received, oldest first. On a writer, `round` is None."""
 
     snapshots: tuple[str, ...] = ()
     round: HeldRound | None = None
@@ -67,10 +68,10 @@ class _Holder(Struct, eq=False):
 
 
 class MirrorStore:
-    """Whoever changes the snapshots of a key must `hold` it.
+    """Manages the replication snapshots in the storage pool. Call `hold` on a key before changing its snapshots.
 
     Attributes:
-        received: the record by key; empty before `open`. Its stamps may be newer than those on the disk.
+        received: the record, by volume key; empty before `open`. Its timestamps may be newer than those on disk.
     """
 
     def __init__(self, pool: StoragePool) -> None:
@@ -85,7 +86,7 @@ class MirrorStore:
         self._pins: Counter[Path] = Counter()
 
     async def open(self) -> None:
-        """Open the pool, and read the record. Raises PoolUnavailable, too."""
+        """Open the pool, and load the record. May also raise PoolUnavailable."""
         if self._is_open:
             return
         await self.pool.open()
@@ -95,7 +96,7 @@ class MirrorStore:
                 self._is_open = True
 
     async def run_blocking(self, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
-        """Call a function in a thread. Many groups on a slow disk must not take the threads that Raft syncs with."""
+        """Call a function in this store's own thread pool, so that a slow disk cannot starve Raft of threads."""
         return await trio.to_thread.run_sync(function, *arguments, limiter=self._threads)
 
     def get_folder(self, key: str) -> Path:
@@ -131,7 +132,10 @@ class MirrorStore:
 
     @asynccontextmanager
     async def hold(self, keys: Collection[str]) -> AsyncIterator[None]:
-        """Have the keys alone. The block of an earlier holder is cancelled, as this one may be by the next."""
+        """Take exclusive ownership of the keys for the block.
+
+        This cancels the block of any earlier holder, and a later holder may cancel this one.
+        """
         while earlier := next((self._holders[key] for key in keys if key in self._holders), None):
             earlier.scope.cancel()
             await earlier.done.wait()
@@ -147,7 +151,7 @@ class MirrorStore:
 
     @contextmanager
     def pin(self, snapshots: Iterable[Path]) -> Iterator[None]:
-        """Keep `prune` from deleting snapshots."""
+        """Protect snapshots from `prune` for the duration of the block."""
         pins = Counter(snapshots)
         self._pins += pins
         try:
@@ -156,9 +160,9 @@ class MirrorStore:
             self._pins -= pins
 
     async def sync(self, not_before_s: float) -> float:
-        """Make all writes to the pool before a time durable, and return that time, by trio's clock.
+        """Make all writes to the pool before `not_before_s` durable, and return the time up to which they are.
 
-        Callers share a sync, since each one commits the writes of all volumes.
+        Times use trio's clock. Callers share a sync, since each sync commits the writes of all volumes.
         """
         async with self._sync_lock:
             if self._synced_at_s < not_before_s:
@@ -168,7 +172,7 @@ class MirrorStore:
             return self._synced_at_s
 
     async def list_whole(self, key: str) -> list[str]:
-        """Delete what was half received, and return the names of the other snapshots, oldest first."""
+        """Delete partly received snapshots, and return the names of the complete ones, oldest first."""
         folder, entry = self.get_folder(key), self.received.get(key, Received())
         pinned = [path.name for path in self._pins if path.parent == folder]
         whole = await self.run_blocking(_remove_unfinished, folder, (*entry.snapshots, *pinned))
@@ -176,7 +180,10 @@ class MirrorStore:
         return whole
 
     async def record(self, rounds: Mapping[str, HeldRound], kept: Mapping[str, Collection[str]]) -> None:
-        """Record a round by its volumes' keys. Its snapshots must be durable. Of earlier ones, `kept` stay recorded."""
+        """Record a received round, given by volume key. Its snapshots must already be durable.
+
+        Of the earlier snapshots, only those in `kept` stay in the record.
+        """
         changes: dict[str, Received | None] = {}
         for key, held in rounds.items():
             earlier = self.received.get(key, Received()).snapshots
@@ -185,17 +192,20 @@ class MirrorStore:
         await self._write(changes)
 
     def refresh(self, rounds: Mapping[str, HeldRound]) -> None:
-        """Note newer times for the recorded rounds, without a write. After a restart the rounds seem older again."""
+        """Update the recorded rounds' timestamps in memory only. After a restart, the rounds look older again."""
         fresh = {key: Received(self.received[key].snapshots, held) for key, held in rounds.items()}
         self.received = {**self.received, **fresh}
 
     async def drop_rounds(self, keys: Iterable[str]) -> None:
-        """Stop reporting rounds, on a node that has become their writer. The snapshots stay, as parents."""
+        """Stop reporting the rounds of `keys`, after this node has become their writer.
+
+        The snapshots are kept as parents for incremental sends.
+        """
         if changes := {key: Received(self.received[key].snapshots) for key in keys if self.get_round(key)}:
             await self._write(changes)
 
     async def prune(self, key: str, kept: Collection[str]) -> None:
-        """Delete all snapshots but `kept`, the pinned ones, and the recorded round."""
+        """Delete all snapshots of a key except `kept`, pinned snapshots and the recorded round."""
         folder, held = self.get_folder(key), self.get_round(key)
         names = await self.run_blocking(os.listdir, folder)
         spared = {*kept, *([] if held is None else [held.snapshot])}
@@ -205,12 +215,12 @@ class MirrorStore:
             await self.run_blocking(btrfs.delete_subvolume, folder / name)
 
     async def remove(self, key: str) -> bool:
-        """Delete all that this node has under a key. Returns False, and changes nothing, while a snapshot is pinned."""
+        """Delete everything stored under a key. Return False, without changes, if a snapshot is pinned."""
         folder = self.get_folder(key)
         if any(pinned.parent == folder for pinned in self._pins):
             return False
         if key in self.received:
-            # PREPARE must not begin while the record is written.
+            # Clear the round in memory first, so that no PREPARE starts while the record is being written.
             self.received = {**self.received, key: Received()}
             await self._write({key: None})
         for path in (self._locate_taken(key), self.locate_intact(key)):
@@ -219,7 +229,7 @@ class MirrorStore:
         return True
 
     async def _forget(self, key: str, names: Collection[str]) -> None:
-        """Take snapshots off the record. One of the same name may arrive later, and must not count as whole at once."""
+        """Remove snapshots from the record, so that a later one with the same name is not assumed to be complete."""
         entry = self.received.get(key, Received())
         if any(name in names for name in entry.snapshots):
             held = None if entry.round is None or entry.round.snapshot in names else entry.round

@@ -1,4 +1,8 @@
-"""Serves the tickets of durable responses, for all groups that this node writes."""
+"""Serves write-confirmation tickets for all volume groups that this node writes.
+
+With durable responses, the proxy takes a ticket for the writes so far, and delays its response until the ticket's
+writes are replicated.
+"""
 
 from __future__ import annotations
 
@@ -27,12 +31,12 @@ class TicketServer:
         return (group_id, epoch) in self._groups
 
     def notify(self, group_id: str, epoch: int) -> None:
-        """Note a change of one of the group's links."""
+        """Wake the group's waiting tickets after one of its replication links has changed."""
         if (mirrors := self._groups.get((group_id, epoch))) is not None:
             mirrors.notify()
 
     async def run(self) -> None:
-        """Run until cancelled. The replica must have caught up."""
+        """Run until cancelled. The local cluster state must be up to date."""
         try:
             async with trio.open_nursery() as nursery:
                 workers = Workers(nursery)
@@ -42,7 +46,7 @@ class TicketServer:
             self._groups = {}
 
     def _follow_state(self, workers: Workers) -> dict[str, object]:
-        """Start and stop the work for groups, and return the tables that it depends on."""
+        """Start and stop the in-sync tracking of groups, and return the state tables that it depends on."""
         state = self._deps.fsm.state
         namespaces = list(state.list_terms(lookups.DURABLE_APPS))
         gated = (group for name in namespaces for group in list_gated_groups(state, name))

@@ -1,15 +1,17 @@
-"""The stream from a group's writer to one mirror. Other versions speak it, too, so fields may only be added.
+"""The replication protocol between a volume group's writer and one mirror.
 
     writer                                  mirror
     Follow                             →
                                        ←    Reply
-    Offer                              →                  for each round
+    Offer                              →                  for each round (a consistent set of snapshots)
     data, an empty frame, SliceEnd     →                  for each slice of each snapshot that the mirror lacks
                                        ←    Reply
                                        ←    Reply         once the round is recorded
 
-A frame is a length of 4 bytes and that many bytes. A Reply with a problem ends the stream. Slices let the mirror make
-room as the data comes, and say why it has failed while the writer listens.
+A frame is a 4-byte length followed by that many bytes. A Reply with a problem ends the stream. Splitting snapshots into
+slices lets the mirror free space as the data arrives, and report a failure while the writer is listening.
+
+Other versions use this protocol too, so fields may only be added.
 """
 
 from __future__ import annotations
@@ -32,9 +34,9 @@ T = TypeVar("T")
 SERVICE = "volume.rounds"
 SLICE_BYTES = 32 << 20
 _SLICE_S = 2.0
-"""A slice also ends after this time, so that a slow mirror is told from a silent one."""
+"""A slice also ends after this time, so that a slow mirror can be distinguished from a silent one."""
 IDLE_S = 120.0
-"""How long the writer waits for a mirror that takes no data."""
+"""Idle timeout for a mirror that accepts no data."""
 _PIECE_BYTES = 512 << 10
 _LENGTH_BYTES = 4
 
@@ -42,7 +44,7 @@ SnapshotName = Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
 
 
 class Follow(Struct, frozen=True):
-    """`keys`: as in VolumeGroup."""
+    """The writer's opening message, which names the group to replicate. `keys` is as in VolumeGroup."""
 
     group: str
     epoch: int
@@ -50,7 +52,7 @@ class Follow(Struct, frozen=True):
 
 
 class Part(Struct, frozen=True):
-    """One volume's snapshot in a round. `is_sent`: whether its stream follows; if not, the mirror has it."""
+    """One volume's snapshot in a round. If `is_sent`, its data follows; otherwise the mirror already has it."""
 
     key: str
     snapshot: SnapshotName
@@ -59,13 +61,15 @@ class Part(Struct, frozen=True):
 
 
 class Offer(Struct, frozen=True, kw_only=True):
-    """A round.
+    """The writer's announcement of a round.
 
     Attributes:
-        stamp: from an earlier Reply. The writer had the data `after_s` seconds after that Reply arrived.
+        stamp: a timestamp from an earlier Reply. The data was current on the writer `after_s` seconds after that Reply
+            arrived.
         data_at_s: as in MirrorStatus.
-        keep: earlier snapshots that other mirrors have, too. After a failover, increments start from them.
-        rebuilt: the keys of the last Reply's `damaged`. They are sent in full, and replace all earlier snapshots.
+        keep: earlier snapshots to keep because other mirrors have them too. After a failover, incremental sends start
+            from them.
+        rebuilt: the keys from the last Reply's `damaged`. They are sent in full, and replace all earlier snapshots.
     """
 
     round: str
@@ -82,15 +86,15 @@ class SliceEnd(Struct, frozen=True):
 
 
 class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The mirror is ready for more, or has failed with `problem`.
+    """The mirror's reply: it is ready for more data, or has failed with `problem`.
 
     Attributes:
-        held: by key, the names of the whole snapshots, oldest first. Replies to slices lack it.
-        is_current: whether the mirror has a round of this epoch.
-        is_binding: whether the mirror will not be promoted with an older round than it has now.
+        held: the names of its complete snapshots, by key and oldest first. Omitted in replies to slices.
+        is_current: whether the mirror has a round from this epoch.
+        is_binding: whether the mirror guarantees not to be promoted with an older round than it has now.
         blames_stream: as in ProgramFailed.
-        damaged: the keys of which the mirror wants a full copy. Older writers ignore it.
-        is_verifying: the mirror is reading such a copy, and a further Reply follows.
+        damaged: the keys for which the mirror requests a full copy. Older writers ignore it.
+        is_verifying: the mirror is still verifying such a copy, and another Reply follows.
     """
 
     stamp: Stamp
@@ -104,7 +108,7 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Wire:
-    """One end of the stream. Methods raise PeerError, and FrameError if the other end breaks the protocol."""
+    """One end of a replication stream. Methods raise PeerError, or FrameError on a protocol violation."""
 
     def __init__(self, stream: PeerStream) -> None:
         self._stream = stream
@@ -121,14 +125,14 @@ class Wire:
             raise FrameError(f"expected a {kind.__name__}: {error}") from error
 
     async def send_slice(self, source: trio.socket.SocketType) -> tuple[int, bool]:
-        """Send the next slice of `source`, but not its SliceEnd. Returns its bytes, and whether `source` has ended.
+        """Send the next slice of `source`, without its SliceEnd. Return its size, and whether `source` has ended.
 
-        Raises TooSlowError after IDLE_S, too.
+        May also raise TooSlowError after IDLE_S.
         """
         return await transfer(self._send_slice(source))
 
     async def receive_slice(self, target: trio.socket.SocketType) -> bool:
-        """Pass the data of a slice on to `target`, and return whether it took all. The rest is read in any case."""
+        """Forward a slice's data to `target`, and return whether it accepted all of it. The slice is always drained."""
         return await transfer(self._receive_slice(target))
 
     async def _read(self, size: int) -> bytes:
@@ -191,7 +195,7 @@ def _decode_length(data: bytes) -> int:
 
 
 def _write(target: trio.socket.SocketType, data: memoryview) -> Steps[bool]:
-    """Return False if the reader has ended."""
+    """Write `data` to `target`. Return False if the reader has closed its end."""
     while data:
         try:
             data = data[os.write(target.fileno(), data) :]

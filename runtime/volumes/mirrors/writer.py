@@ -1,4 +1,7 @@
-"""The work of a group's writer in one epoch: a link to each mirror, the reports about them, and the handover."""
+"""Runs replication on a volume group's writer node for one epoch of the group.
+
+It maintains a link to each mirror, reports the mirrors' state to the cluster, and executes any handover (planned move).
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ from runtime.volumes.uses import VolumeUses
 
 
 class WriterDeps(Struct, frozen=True, kw_only=True):
-    """What the writers of all groups on a node share. `period_s` is the default time between rounds."""
+    """Dependencies shared by all group writers on a node. `period_s` is the default replication interval."""
 
     fsm: StateMachine
     proposer: Proposer
@@ -50,7 +53,7 @@ class WriterDeps(Struct, frozen=True, kw_only=True):
 
 
 def map_live_copies(state: State, group: VolumeGroup) -> dict[str, str] | None:
-    """Return the engine's names of the group's data by volume; None unless all of it is in the writer's pool."""
+    """Return the engine names of the group's live copies by volume, or None unless all are in the writer's pool."""
     copies = [find_live_copy(state, name, group.writer) for name in group.volumes]
     names = {
         each.volume: each.engine_name
@@ -61,11 +64,11 @@ def map_live_copies(state: State, group: VolumeGroup) -> dict[str, str] | None:
 
 
 class GroupWriter:
-    """Lasts while the epoch, the keys and `engine_names` of `group` stay the same.
+    """Replicates one volume group, for as long as its epoch, its keys and `engine_names` stay the same.
 
     Attributes:
-        group: the row as of the last `update`.
-        links: by the node of their mirror.
+        group: the group's record as of the last `update`.
+        links: the replication links, by mirror node.
     """
 
     def __init__(self, group: VolumeGroup, engine_names: Mapping[str, str], deps: WriterDeps) -> None:
@@ -76,7 +79,7 @@ class GroupWriter:
         self._changed = trio.Event()
 
     def update(self, group: VolumeGroup) -> None:
-        """Follow a change of the mirrors or the handover."""
+        """Apply a change to the group's mirrors or handover."""
         if group != self.group:
             self.group = group
             self._changed.set()
@@ -86,7 +89,7 @@ class GroupWriter:
         store, keys = self._deps.store, self.group.keys
         subvolumes = {key: store.pool.get_subvolume(self._engine_names[name]) for name, key in keys.items()}
         is_exact = partial(self._deps.tickets.is_serving, self.group.id, self.group.epoch)
-        # The block ends if another holder, which acts on an older state, takes a key.
+        # The block is cancelled if another holder, acting on an older state, takes one of the keys.
         while True:
             async with store.hold(subvolumes), trio.open_nursery() as nursery:
                 rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_switches, is_exact)
@@ -121,7 +124,7 @@ class GroupWriter:
         return find_sync_interval_s(self._deps.fsm.state, self.group)
 
     async def _report(self, link: Link) -> None:
-        """Keep the state's record of a mirror true. A report that fails is made again after the next round."""
+        """Report to the cluster whether a mirror is current. A failed report is retried after the next round."""
         while True:
             await link.wait_changed()
             group, is_current = self.group, link.is_current

@@ -1,7 +1,7 @@
-"""Gives the free space inside btrfs' chunks for data back, so that metadata can have it.
+"""Runs `btrfs balance` on the storage pool, to release unused space in data chunks for metadata.
 
-In a pool that has once been full, all space belongs to such chunks. Writes of small files then fail although most of
-the pool is free, and by then a balance fails, too. Source: btrfs-balance(8), "ENOSPC".
+In a pool that has ever been full, all space is allocated to data chunks. Writes of small files then fail although most
+of the pool is free, and by that point a balance fails too. Source: btrfs-balance(8), "ENOSPC".
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _GIB = 1 << 30
 
 
 def is_due(size_bytes: int, *, unallocated_bytes: int, free_bytes: int) -> bool:
-    """Return whether a pool that cannot grow has little space outside of chunks, and much inside. Pure."""
+    """Return whether a pool that cannot grow has little unallocated space, but much free space inside chunks."""
     little = min(size_bytes // 8, _GIB)
     return unallocated_bytes < little and free_bytes - unallocated_bytes >= 2 * little
 

@@ -1,6 +1,6 @@
-"""Subvolumes and snapshots of btrfs, by the ioctls of ``linux/btrfs.h``.
+"""Manages btrfs subvolumes and snapshots through the ioctls of ``linux/btrfs.h``.
 
-All functions block and raise OSError. They release the interpreter's lock, so calls from several threads overlap.
+All functions block and raise OSError. They release the GIL, so calls from several threads run concurrently.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from msgspec import Struct
 from runtime.folders import read_entries
 
 WRITE, READ = 1, 2
-"""The directions of an ioctl: its arguments go to the kernel, or come from it."""
+"""The direction bits of an ioctl: its arguments are passed to the kernel, or returned by it."""
 _SUPER_MAGIC = 0x9123683E
 _SUBVOLUME_INODE = 256
 _CREATE_READ_ONLY = 1 << 1
@@ -36,7 +36,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class SubvolumeInfo(Struct, frozen=True, kw_only=True):
-    """A subvolume as of the last transaction. Call `sync` first to see recent writes; an fsync is not enough.
+    """A subvolume's metadata as of the last transaction.
+
+    Call `sync` first to see recent writes; an fsync is not enough.
 
     Attributes:
         parent_uuid: the subvolume of which this is a snapshot; "" if there is none.
@@ -70,7 +72,7 @@ def snapshot(source: Path, target: Path, *, read_only: bool) -> None:
 
 
 def delete_subvolume(path: Path) -> None:
-    """Delete a subvolume with its files, and with the subvolumes in it. The kernel frees the space later."""
+    """Delete a subvolume, including its files and nested subvolumes. The kernel frees the space later."""
     arguments = _NAME_ARGS.pack(0, _encode_name(path))
     try:
         call(path.parent, WRITE, 15, arguments, about=path)
@@ -98,17 +100,17 @@ def find_subvolumes(directory: Path) -> Iterator[Path]:
 
 
 def has_nested(subvolume: Path) -> bool:
-    """Whether there are subvolumes in `subvolume`. Its snapshots have empty directories in their place."""
+    """Return whether `subvolume` contains other subvolumes, which its snapshots show as empty directories."""
     try:
         return bool(call(subvolume, READ | WRITE, 61, bytes(_CHILDREN_BYTES))[_CHILDREN_COUNT_AT])
     except OSError as error:
         if error.errno != errno.EOVERFLOW:
             raise
-        return True  # There are more than fit into the answer.
+        return True  # There are more than fit into the response.
 
 
 def read_info(path: Path) -> SubvolumeInfo:
-    """Describe the subvolume at `path`. The error is EINVAL if `path` is a plain directory."""
+    """Return the metadata of the subvolume at `path`. Fails with EINVAL if `path` is a plain directory."""
     if os.lstat(path).st_ino != _SUBVOLUME_INODE:
         raise OSError(errno.EINVAL, "expected a subvolume", str(path))
     answer = call(path, READ, 60, bytes(_INFO.size))
@@ -126,7 +128,7 @@ def read_info(path: Path) -> SubvolumeInfo:
 
 
 def is_subvolume(path: Path) -> bool:
-    """Whether `path` is a subvolume; False if it does not exist."""
+    """Return whether `path` exists and is a subvolume."""
     try:
         found = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -135,7 +137,7 @@ def is_subvolume(path: Path) -> bool:
 
 
 def is_btrfs(path: Path) -> bool:
-    """Whether `path` is on a btrfs file system."""
+    """Return whether `path` is on a btrfs file system."""
     answer = ctypes.create_string_buffer(256)
     if _libc.statfs(os.fsencode(path), answer):
         raise _last_error(path)
@@ -143,7 +145,7 @@ def is_btrfs(path: Path) -> bool:
 
 
 def sync(path: Path) -> None:
-    """Make all writes to the file system of the directory `path` durable, and end its transaction."""
+    """Flush the whole file system that contains the directory `path`, committing its current transaction."""
     with _open_directory(path) as descriptor:
         if _libc.syncfs(descriptor):
             raise _last_error(path)
@@ -155,7 +157,7 @@ def fill_device(path: Path) -> None:
 
 
 def count_allocated(path: Path) -> int:
-    """Return the bytes that the file system of `path` has set aside as chunks, for data or for metadata."""
+    """Return the bytes that the file system of `path` has allocated to data and metadata chunks."""
     answer = call(path, READ | WRITE, 20, struct.pack("=2Q", _MOST_SPACES, 0), tail_bytes=24 * _MOST_SPACES)
     return sum(total for kind, total, _ in struct.iter_unpack("=3Q", answer[16:]) if not kind & _GLOBAL_RESERVE)
 
@@ -163,13 +165,14 @@ def count_allocated(path: Path) -> int:
 def call(
     directory: Path, direction: int, number: int, arguments: bytes, *, about: Path | None = None, tail_bytes: int = 0
 ) -> bytes:
-    """Run an ioctl of btrfs on `directory`, and return its arguments as the kernel left them.
+    """Run a btrfs ioctl on `directory`, and return the argument buffer as the kernel left it.
 
-    Errors name `about`. `tail_bytes` is room for an array that the kernel writes after the arguments.
+    Errors name the path `about`, if given. `tail_bytes` reserves space for an array that the kernel writes after the
+    arguments.
     """
     request = direction << 30 | len(arguments) << 16 | 0x94 << 8 | number
     buffer = ctypes.create_string_buffer(arguments, len(arguments) + tail_bytes)
-    # fcntl.ioctl keeps the interpreter's lock for arguments of more than 1024 bytes, and a snapshot may take seconds.
+    # Use libc: fcntl.ioctl holds the GIL for arguments over 1024 bytes, and a snapshot may take seconds.
     with _open_directory(directory) as descriptor:
         if _libc.ioctl(descriptor, ctypes.c_ulong(request), buffer) < 0:
             raise _last_error(about or directory)

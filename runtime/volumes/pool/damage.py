@@ -1,7 +1,8 @@
-"""Finds the files of a subvolume that the disk no longer has intact. The functions block.
+"""Finds the corrupted files in a btrfs subvolume. The functions block.
 
-A scrub only counts errors, and names a few files in the kernel's log. So the files are read, with direct I/O: btrfs
-then verifies their checksums on the disk, and the apps keep their page cache. Links are never followed.
+A scrub only counts errors, and names just a few files in the kernel log. This module therefore reads every file with
+direct I/O, which makes btrfs verify the on-disk checksums and leaves the apps' page cache intact. Links are never
+followed.
 """
 
 from __future__ import annotations
@@ -22,27 +23,30 @@ _CHUNK_BYTES = 1 << 20
 _STEP_S = 1.0
 _DAMAGED = (errno.EIO, errno.EUCLEAN)
 _CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO, errno.EWOULDBLOCK)
-"""An app has deleted or replaced the file, or holds a lease on it."""
+"""Errors that mean an app has deleted or replaced the file, or holds a lease on it."""
 
 
 class DamagedFile(Struct, frozen=True):
-    """`path` is relative. `version` changes with the file, and is the same in snapshots and after their increments."""
+    """A corrupted file, identified by its relative `path`.
+
+    `version` changes whenever the file does, and stays the same across snapshots and incremental transfers.
+    """
 
     path: bytes
     version: tuple[int, int]
 
 
 class Damage(Struct, frozen=True):
-    """`files` has the first MAX_LISTED of `count` files."""
+    """The corrupted files of a subvolume. `count` is their total, and `files` lists the first MAX_LISTED."""
 
     files: tuple[DamagedFile, ...]
     count: int
 
 
 class Inspection:
-    """Reads the files below `top` in steps, so that its caller can stop it. It must be closed.
+    """Reads the files under `top` in steps, so that the caller can stop early. Close it after use.
 
-    With `only`, it reads just the files that an earlier inspection has listed.
+    If `only` is given, it reads just the files that this earlier result lists.
     """
 
     def __init__(self, top: Path, only: Damage | None = None) -> None:
@@ -54,7 +58,7 @@ class Inspection:
 
     @property
     def result(self) -> Damage | None:
-        """None if all files so far were intact."""
+        """The damage found so far, or None if all files read so far were intact."""
         return Damage(tuple(self._files), self._count) if self._count else None
 
     def advance(self) -> bool:
@@ -132,9 +136,9 @@ def _read_file(name: bytes, folder: int | None, buffer: mmap.mmap) -> Iterator[N
         offset = 0
         while offset < status.st_size:
             yield
-            # This raises ENXIO if only a hole follows.
+            # This raises ENXIO if the rest of the file is a hole.
             offset = os.lseek(descriptor, offset, os.SEEK_DATA)
-            # btrfs falls back to the page cache if a page of the buffer is not in memory.
+            # Touch every page: btrfs falls back to the page cache if any page of the buffer is not in memory.
             buffer[:: mmap.PAGESIZE] = bytes(_CHUNK_BYTES // mmap.PAGESIZE)
             if not (size := os.preadv(descriptor, [buffer], offset)):
                 return

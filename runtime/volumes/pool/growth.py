@@ -1,4 +1,4 @@
-"""Decides how large the pool's file should be. Pure."""
+"""Decides how large the image file that holds the btrfs storage pool should be. Does no I/O."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from runtime.node.disks import MIN_FREE_BYTES, MIN_FREE_SHARE, RECOVERY_FACTOR, 
 _MIB = 1 << 20
 _GIB = 1 << 30
 SMALLEST_BYTES = 256 * _MIB
-"""The size below which btrfs has hardly any room for data."""
+"""Minimum pool size. Below this, btrfs has hardly any space for data."""
 _STEP_BYTES = 16 * _MIB
 
 
 class Growth(Struct, frozen=True, kw_only=True):
-    """The limits of the pool's file.
+    """The growth policy of the pool's image file.
 
     Attributes:
-        headroom_bytes: the least free space that the pool keeps. It must last until the next look, a second later.
-        reserve_bytes: the least space that the pool leaves on its disk, for the cluster's log, images and the system.
-            It leaves more where the disk would otherwise count as full.
-        max_bytes: the largest size; None if only the disk limits it.
+        headroom_bytes: the minimum free space to keep in the pool. It must last until the next check, a second later.
+        reserve_bytes: the minimum space to leave on the disk for the Raft log, images and the system. More is left if
+            the disk would otherwise count as full.
+        max_bytes: the maximum size; None if only the disk limits it.
     """
 
     headroom_bytes: int = _GIB
@@ -37,17 +37,17 @@ class Growth(Struct, frozen=True, kw_only=True):
         return max(size_bytes, _round_down(largest))
 
     def is_capped(self, size_bytes: int, disk: Disk) -> bool:
-        """Return whether `max_bytes` ends the growth of a file of `size_bytes` before `disk` does."""
+        """Return whether `max_bytes`, rather than `disk`, limits the growth of a file of `size_bytes`."""
         return self.find_largest(size_bytes, disk) < replace(self, max_bytes=None).find_largest(size_bytes, disk)
 
     def choose_size(self, size_bytes: int, disk: Disk, *, free_bytes: int, extra_bytes: int = 0) -> int:
         """Return the file's next size, which is never below `size_bytes`.
 
         Args:
-            size_bytes: the present size; 0 if there is no file yet.
-            disk: the disk that has the file.
+            size_bytes: the current size; 0 if the file does not exist yet.
+            disk: the disk that holds the file.
             free_bytes: the free space in the pool.
-            extra_bytes: what is about to be written.
+            extra_bytes: the amount of data that is about to be written.
         """
         # btrfs takes space in chunks of up to a tenth of its size, and needs one for data and one for metadata.
         headroom = max(self.headroom_bytes, min(size_bytes // 5, 4 * self.headroom_bytes))

@@ -1,7 +1,7 @@
-"""Creates, mounts and grows the file that holds the pool where the disk is not btrfs.
+"""Creates, mounts and grows the image file that holds the storage pool when the disk is not btrfs.
 
-The file never has holes: if a full disk refused a write to one, btrfs would make the whole pool read-only.
-All functions block and raise OSError.
+The file is always fully allocated: if a full disk rejected a write to a hole, btrfs would make the whole pool
+read-only. All functions block and raise OSError.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def create(file: Path, size_bytes: int) -> None:
-    """Create `file` with an empty file system. A crash leaves no file of that name."""
+    """Create `file` with an empty btrfs file system. A crash leaves no partial file under that name."""
     with open_private_file(file) as new:
         _allocate(new.fileno(), size_bytes, file)
         options = _choose_block_sizes()
@@ -35,10 +35,10 @@ def create(file: Path, size_bytes: int) -> None:
 
 
 def _choose_block_sizes() -> tuple[str, ...]:
-    """Return the options of mkfs for blocks of 4 KiB, if the kernel can mount them.
+    """Return the mkfs options for 4 KiB sectors and nodes, or none if the kernel cannot mount those.
 
-    A commit rewrites a path in each of btrfs' trees, and a replication round has five commits. So nodes of 4 KiB write
-    far less than the default of 16 KiB. And a replica with larger sectors than its writer would reject its reflinks.
+    A commit rewrites a path in each btrfs tree, and a replication round has five commits, so 4 KiB nodes write far less
+    than the default of 16 KiB. Also, a replica with larger sectors than its writer would reject the writer's reflinks.
     """
     if mmap.PAGESIZE != _BLOCK_BYTES:
         # Only a loaded module lists its sizes. If it cannot be loaded, the mount reports that.
@@ -58,12 +58,12 @@ def mount(file: Path, target: Path) -> None:
 def grow(file: Path, target: Path, size_bytes: int) -> None:
     """Grow the file, which is mounted at `target`, to at least `size_bytes`, and fill its holes.
 
-    It also completes a growth that a crash has interrupted.
+    This also completes a resize that a crash interrupted.
     """
     descriptor = os.open(file, os.O_RDWR)
     try:
         _allocate(descriptor, max(size_bytes, os.fstat(descriptor).st_size), file)
-        # After a power cut, btrfs refuses a device that is smaller than it remembers.
+        # After a power failure, btrfs rejects a device that is smaller than its recorded size.
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
@@ -72,13 +72,13 @@ def grow(file: Path, target: Path, size_bytes: int) -> None:
 
 
 def has_holes(file: Path) -> bool:
-    """Whether a part of the file has no space on the disk, as after a copy with `cp --sparse`."""
+    """Return whether part of the file is unallocated on disk, as after a copy with `cp --sparse`."""
     found = file.stat()
     return found.st_blocks * 512 < found.st_size
 
 
 def _allocate(descriptor: int, size_bytes: int, file: Path) -> None:
-    # Where the file system cannot allocate, os.posix_fallocate writes zeros, which would race with the pool's writes.
+    # Avoid os.posix_fallocate: without file system support it writes zeros, which would race with the pool's writes.
     allocate = getattr(_libc, "fallocate64", None) or _libc.fallocate
     if allocate(descriptor, 0, ctypes.c_int64(0), ctypes.c_int64(size_bytes)):
         number = ctypes.get_errno()

@@ -1,7 +1,8 @@
-"""Attaches a file to a loop device, and never to two: two mounts of one file through two devices destroy it.
+"""Attaches a file to a loop device, ensuring that it is never attached to two.
 
-The device keeps the open file that it was given, and with it that file's lock. So the kernel itself tells a second
-process, in any mount namespace, that the file is attached. All functions block and raise OSError.
+Mounting one file through two devices would destroy it. The device keeps the open file that it was given, and therefore
+that file's lock, so the kernel itself tells any other process, in any mount namespace, that the file is attached. All
+functions block and raise OSError.
 """
 
 from __future__ import annotations
@@ -20,18 +21,20 @@ from pathlib import Path
 CONTROL = Path("/dev/loop-control")
 _DEVICES = Path("/sys/block")
 _FIRST_NUMBER = 4483
-"""Far above the devices that other programs get, because a device keeps its ban of discards after its use."""
+"""The first device number to use. It is far above those of other programs, because discards stay disabled on a device
+after use.
+"""
 _SET_FD, _CLR_FD, _SET_STATUS, _GET_STATUS = 0x4C00, 0x4C01, 0x4C04, 0x4C05
 _SET_CAPACITY, _SET_DIRECT_IO, _SET_BLOCK_SIZE, _ADD = 0x4C07, 0x4C08, 0x4C09, 0x4C80
 _AUTOCLEAR = 4
 _STATUS = struct.Struct("=QQ24x12xI64s112x")
-"""``loop_info64``: the file's device and inode, the flags, and the file's name."""
+"""The layout of ``loop_info64``: the file's device and inode, the flags, and the file's name."""
 _DETACH_S = 30.0
 
 
 @contextmanager
 def attach(file: Path) -> Iterator[Path]:
-    """Yield the file's loop device, which is a new one if it has none.
+    """Yield the file's loop device, attaching a new one if necessary.
 
     The device is released when the context has ended and its last mount is gone.
     """
@@ -60,7 +63,7 @@ def find_device(file: Path) -> Path | None:
 
 
 def follow_size(file: Path) -> None:
-    """Tell the file's loop device that the file has a new size."""
+    """Make the file's loop device pick up the file's new size."""
     with ExitStack() as stack:
         device = _hold_device(stack, file)
         if device is None:
@@ -69,7 +72,10 @@ def follow_size(file: Path) -> None:
 
 
 def _hold_device(stack: ExitStack, file: Path) -> Path | None:
-    """Find the file's device by the inode, since paths differ between mount namespaces. It stays until `stack` ends."""
+    """Find the file's loop device, if any, and keep it attached until `stack` is closed.
+
+    The file is matched by inode, since paths differ between mount namespaces.
+    """
     wanted = file.stat()
     for attached in _DEVICES.glob("loop*/loop"):
         with ExitStack() as held:
@@ -115,24 +121,27 @@ def _attach_new(stack: ExitStack, file: Path, backing: int) -> Path:
         fcntl.ioctl(descriptor, _SET_BLOCK_SIZE, 4096)
         fcntl.ioctl(descriptor, _SET_DIRECT_IO, 1)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # The file's file system has no direct I/O, which only costs memory.
+        if error.errno != errno.EINVAL:  # The underlying file system has no direct I/O, which only costs memory.
             raise
     return device
 
 
 def _forbid_discards(device: Path) -> None:
-    """Keep fstrim from punching holes into the file: a full disk would fail the writes to them."""
+    """Disable discards, so that fstrim cannot punch holes into the file. Writes to holes fail on a full disk."""
     try:
         with (_DEVICES / device.name / "queue/discard_max_bytes").open("a") as limit:
             limit.write("0")
     except OSError as error:
-        # Containers may have a read-only /sys. The pool also fills the holes of its file, only later.
+        # Containers may have a read-only /sys. The pool also refills holes in its file, only later.
         if error.errno not in (errno.EROFS, errno.EACCES, errno.EINVAL):
             raise
 
 
 def _make_node(name: str) -> Path:
-    """A container's /dev has only the devices that existed at its start."""
+    """Return the device node's path, creating the node if needed.
+
+    A container's /dev has only the devices that existed when it started.
+    """
     node = CONTROL.with_name(name)
     if not node.exists():
         major, minor = (_DEVICES / name / "dev").read_text().split(":")

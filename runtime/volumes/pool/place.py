@@ -1,6 +1,8 @@
-"""Finds the pool's directory. It is always ``pool`` in the data directory, which the setting `pool_dir` makes a link.
+"""Locates the storage pool's directory.
 
-So the engine's volumes keep their paths when the pool moves, and a disk that is not mounted shows as a broken link.
+Its path is always ``pool`` in the data directory. The setting `pool_dir` turns that path into a symbolic link to
+another disk. The engine's volumes therefore keep their paths when the pool moves, and an unmounted disk shows up as a
+broken link.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ _ELSEWHERE = "hivemind-pool"
 
 
 class PoolElsewhere(Exception):
-    """The setting does not name the place of the pool; the text is for the user."""
+    """The setting `pool_dir` does not match the pool's actual location. The message is shown to the user."""
 
 
 def find_directory(data_dir: Path) -> Path:
@@ -23,26 +25,26 @@ def find_directory(data_dir: Path) -> Path:
 
 
 def choose_directory(data_dir: Path, pool_dir: Path | None) -> Path:
-    """Return the directory that has the pool once a daemon has followed the setting."""
+    """Return the directory that holds the pool once the daemon has applied the setting `pool_dir`."""
     return find_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _ELSEWHERE
 
 
 def may_have_data(directory: Path) -> bool:
-    """Whether a pool was created in `directory`, or may have been on a disk that is not mounted now."""
+    """Return whether a pool exists in `directory`, or might exist on a disk that is currently unmounted."""
     return is_detached(directory) or (directory / FILE).exists() or (directory / ROOT / "volumes").exists()
 
 
 def is_detached(directory: Path) -> bool:
-    """Whether `directory` is a link to a place that is missing."""
+    """Return whether `directory` is a broken symbolic link."""
     return directory.is_symlink() and not directory.exists()
 
 
 def follow_setting(data_dir: Path, pool_dir: Path | None) -> None:
-    """Link the pool's directory into `pool_dir`. Without the setting, the pool stays where it is.
+    """Make the pool's directory a link into `pool_dir`. Without the setting, the pool stays where it is.
 
     Raises:
-        PoolElsewhere: the pool is in another place, or `pool_dir` is no directory.
-        OSError: the link cannot be made.
+        PoolElsewhere: the pool is in another location, or `pool_dir` is not a directory.
+        OSError: the link cannot be created.
     """
     if pool_dir is None:
         return

@@ -1,10 +1,10 @@
-"""Opens this node's storage pool at its first use, and keeps free space in it.
+"""Opens this node's btrfs storage pool on first use, and grows it to keep free space available.
 
-The pool's directory has `root`, and on a disk that is not btrfs also `pool.img`, which is mounted at `root`. The mount
-outlives the daemon, as the containers do. In `root` are:
+The pool's directory contains `root` and, if the disk is not btrfs, the image file `pool.img`, which is mounted at
+`root`. Like the containers, the mount outlives the daemon. `root` contains:
 
     volumes/ENGINE_NAME/data   the subvolume of a volume
-    mirrors/                   the copies of other nodes' volumes
+    mirrors/                   the replicas of other nodes' volumes
     tmp/                       emptied when a daemon opens the pool
 """
 
@@ -32,7 +32,7 @@ log = structlog.get_logger()
 
 CHECK_S = 1.0
 RETRY_S = 5.0
-"""The pause after a failure to open the pool. Until its end, `open` raises the same error."""
+"""Retry delay after a failure to open the pool. Until it has passed, `open` raises the same error."""
 _UPKEEP_S = 60.0
 _MIB = 1 << 20
 _FOLDERS = ("volumes", "mirrors", "tmp")
@@ -40,19 +40,19 @@ _READ_ONLY = "btrfs has made the pool read-only after an error: see `dmesg`, rep
 
 
 class PoolUnavailable(Exception):
-    """This node has no pool now. The message says why."""
+    """The node's pool is currently unavailable. The message gives the reason."""
 
 
 class StoragePool:
-    """The pool in `directory`. Nothing is created before `open`.
+    """The storage pool in `directory`. Nothing is created before `open` is called.
 
     Args:
-        docker_host: the address of the engine that must see the pool; "" for the process engine.
+        docker_host: the address of the engine that must be able to access the pool; "" for the process engine.
 
     Attributes:
-        root: the top of the pool's files.
-        file: the file that holds the pool; it does not exist on a disk with btrfs.
-        changed: set, and then replaced, when the node's report about the pool may be outdated.
+        root: the root directory of the pool's files.
+        file: the image file that holds the pool; it does not exist if the disk is btrfs.
+        changed: an event that is set, and then replaced, when the node's report about the pool may be outdated.
     """
 
     def __init__(self, directory: Path, *, growth: Growth | None = None, docker_host: str = "") -> None:
@@ -87,15 +87,15 @@ class StoragePool:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the pool may hold data, and did not mount or was read-only at the last look."""
+        """Whether the pool may hold data, but failed to mount or was read-only at the last check."""
         return bool(self._failure) and (self._device is not None or self.exists)
 
     def get_subvolume(self, engine_name: str) -> Path:
-        """Return where the data of a pooled volume is, without a look at the disk."""
+        """Return the path of a pooled volume's data, without accessing the disk."""
         return self.root / "volumes" / engine_name / "data"
 
     def examine(self) -> Support:
-        """Say what pool this node has or can have."""
+        """Return which kind of pool this node has or can have, or why it cannot have one."""
         found = support.examine(self.directory, self._docker_host)
         return found if found.problem or not self._failure else Support(problem=self._failure)
 
@@ -128,7 +128,7 @@ class StoragePool:
         )
 
     def measure(self) -> Disk:
-        """Return the space of the open pool, with all that its file can still take from the disk. Raises OSError."""
+        """Return the open pool's total and free space, including how far its file can still grow. Raises OSError."""
         inside = disks.measure(self.root)
         if not self.file.exists():
             return inside
@@ -145,9 +145,10 @@ class StoragePool:
         return self._growth.find_largest(0, disks.measure(nearest))
 
     async def set_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
-        """Limit the size of a subvolume, or with None lift its limit. Raises OSError.
+        """Set a subvolume's size limit, or remove it if `limit_bytes` is None. Raises OSError.
 
-        Quotas slow every snapshot down. So the kernel gets a limit only when the pool's file is nearly as large.
+        Quotas slow down every snapshot, so a limit is passed to the kernel only once the pool's file is nearly as large
+        as the limit.
         """
         async with self._quota_lock:
             self._distant_limits.pop(subvolume, None)
@@ -156,7 +157,7 @@ class StoragePool:
             await trio.to_thread.run_sync(quotas.set_limit, subvolume, limit_bytes)
 
     async def wait_until_used(self) -> None:
-        """Return once the pool exists, or is needed."""
+        """Wait until the pool exists or is needed."""
         if not self.exists:
             await self._needed.wait()
 
@@ -188,7 +189,7 @@ class StoragePool:
                     hurry_until_s = trio.current_time() + 2 * CHECK_S
                 last_error = ""
             except PoolUnavailable:
-                await trio.sleep(RETRY_S)  # `open` has logged the reason, and `examine` has it.
+                await trio.sleep(RETRY_S)  # `open` has logged the reason, and `examine` reports it.
             except OSError as error:
                 if str(error) != last_error:
                     log.warning("pool_not_grown", reason=str(error))
@@ -212,7 +213,7 @@ class StoragePool:
         while True:
             await trio.sleep(_UPKEEP_S)
             if self.is_open and not self._failure:
-                # On a disk with btrfs, others may need the quotas.
+                # If the disk itself is btrfs, other programs may need the quotas.
                 maintain = partial(quotas.maintain, self.root, may_disable=self.file.exists())
                 try:
                     async with self._quota_lock:
@@ -244,7 +245,7 @@ class StoragePool:
             self.note_change()
 
     def _open(self) -> int:
-        """Return the device of the pool's folders."""
+        """Create or mount the pool, and return the device ID of its directories."""
         # Tasks of the process engine reach their volumes by this path, perhaps as another user.
         self.directory.mkdir(mode=0o700 if self._docker_host else 0o711, parents=True, exist_ok=True)
         self.root.mkdir(exist_ok=True)
@@ -265,7 +266,7 @@ class StoragePool:
 
     def _create_file(self) -> None:
         if any(self.root.iterdir()):
-            # As after a copy of a pool from a disk with btrfs. A new pool would hide these files.
+            # This happens after a pool is copied from a btrfs disk. A new pool would hide these files.
             raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {place.FILE}", str(self.root))
         size = self._growth.choose_size(0, disks.measure(self.directory), free_bytes=0)
         if size < SMALLEST_BYTES:
@@ -275,7 +276,7 @@ class StoragePool:
         log.info("pool_created", file=str(self.file), size_bytes=size)
 
     def _enforce_limits(self, pool_bytes: int) -> None:
-        """Give the kernel the limits that a pool of this size could reach. A failure must not stop the growth."""
+        """Apply the deferred size limits that a pool of `pool_bytes` could reach. Failures are only logged."""
         for subvolume, limit_bytes in list(self._distant_limits.items()):
             if not _is_distant(limit_bytes, pool_bytes):
                 del self._distant_limits[subvolume]
@@ -289,9 +290,9 @@ class StoragePool:
         async with self._lock:
             if not self.file.exists() or not self.is_open:
                 return
-            # The file system is smaller than its file if a growth was interrupted.
+            # The file system is smaller than its file if a resize was interrupted.
             inside, size = disks.measure(self.root), self.file.stat().st_size
-            # Only space outside of chunks counts: statvfs lags by a transaction, and metadata needs chunks of its own.
+            # Count only unallocated space: statvfs lags by a transaction, and metadata needs its own chunks.
             free = size - btrfs.count_allocated(self.root)
             wanted = self._growth.choose_size(
                 size, disks.measure(self.directory), free_bytes=free, extra_bytes=extra_bytes
@@ -307,12 +308,12 @@ class StoragePool:
 
 
 def _is_distant(limit_bytes: int, pool_bytes: int) -> bool:
-    """Whether a volume stays clear of its limit, and of the alert before it, even if it fills the pool."""
+    """Return whether a volume would stay below its limit and its alert threshold even if it filled the pool."""
     return pool_bytes <= 0.8 * limit_bytes
 
 
 def remove_tree(path: Path) -> None:
-    """Delete a file, directory or subvolume of the pool with all subvolumes in it. It blocks, and raises OSError."""
+    """Delete a file, directory or subvolume, including nested subvolumes. Blocks, and raises OSError."""
     if btrfs.is_subvolume(path):
         btrfs.delete_subvolume(path)
         return

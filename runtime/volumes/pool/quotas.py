@@ -1,8 +1,8 @@
-"""Size limits of subvolumes, by the quota groups of btrfs.
+"""Enforces the size limits of subvolumes with btrfs quota groups.
 
-A limit counts the extents that the subvolume refers to, so snapshots take nothing from it. Simple quotas (Linux 6.7)
-are cheaper, but of no use here: they charge an extent to the subvolume that wrote it for as long as any snapshot has
-it, and a volume that begins as a snapshot would count as empty.
+A limit counts the extents that the subvolume refers to, so snapshots do not count against it. Simple quotas (Linux 6.7)
+are cheaper, but unsuitable: they charge an extent to the subvolume that wrote it for as long as any snapshot has it,
+and a volume that begins as a snapshot would count as empty.
 
 All functions block and raise OSError. They need CAP_SYS_ADMIN.
 """
@@ -32,14 +32,17 @@ _SEARCH_BYTES = 4096
 
 
 class Usage(Struct, frozen=True):
-    """A subvolume with a limit. `used_bytes` is as of the last transaction, which is up to 30 s old."""
+    """The usage and limit of a subvolume. `used_bytes` is from the last transaction, up to 30 s ago."""
 
     used_bytes: int
     limit_bytes: int
 
 
 def set_limit(subvolume: Path, limit_bytes: int | None) -> None:
-    """Limit a subvolume, or with None lift its limit. The first limit turns quotas on for the whole file system."""
+    """Set a subvolume's size limit, or remove it if `limit_bytes` is None.
+
+    The first limit enables quotas for the whole file system.
+    """
     usage = read_usage(subvolume)
     if limit_bytes == (None if usage is None else usage.limit_bytes):
         return
@@ -51,7 +54,7 @@ def set_limit(subvolume: Path, limit_bytes: int | None) -> None:
 
 
 def read_usage(subvolume: Path) -> Usage | None:
-    """Return the subvolume's limit and use; None if it has no limit."""
+    """Return the subvolume's usage and limit, or None if it has no limit."""
     number = btrfs.read_info(subvolume).id
     limit = _list_limits(subvolume, number, number).get(number)
     if limit is None:
@@ -61,12 +64,15 @@ def read_usage(subvolume: Path) -> Usage | None:
 
 
 def maintain(root: Path, *, may_disable: bool) -> None:
-    """Keep the quotas of a file system cheap and correct. With `may_disable`, they end with the last limit."""
+    """Delete stale quota groups, and start a rescan if the quotas are inconsistent.
+
+    If `may_disable` is true, quotas are disabled once no limit remains.
+    """
     flags = _read_flags(root)
     if flags is None:
         return
     groups = [number for number, _ in _search_quotas(root, _INFO_ITEM, _FIRST_SUBVOLUME, _LAST_SUBVOLUME)]
-    # Before Linux 6.11, each deleted snapshot leaves its group behind, and a volume with copies has 43,000 a day.
+    # Before Linux 6.11, each deleted snapshot leaves its group behind, and a replicated volume creates 43,000 a day.
     stale = {number for number in groups if not any(_search(root, _ROOT_TREE, number, _ROOT_ITEM, 0, _ANY))}
     if may_disable and _list_limits(root, _FIRST_SUBVOLUME, _LAST_SUBVOLUME).keys() <= stale:
         _control(root, _DISABLE)
@@ -91,12 +97,12 @@ def _control(path: Path, command: int) -> None:
 
 
 def _read_flags(path: Path) -> int | None:
-    """Return the status of the file system's quotas; None if they are off."""
+    """Return the file system's quota status flags, or None if quotas are disabled."""
     return next((struct.unpack_from("<16xQ", item)[0] for _, item in _search_quotas(path, _STATUS_ITEM, 0, 0)), None)
 
 
 def _list_limits(path: Path, first: int, last: int) -> dict[int, int]:
-    """Return the limits in bytes, by the numbers of the subvolumes that have one."""
+    """Return the limits in bytes, by subvolume ID, for the subvolumes that have one."""
     items = {number: struct.unpack_from("<2Q", item) for number, item in _search_quotas(path, _LIMIT_ITEM, first, last)}
     return {number: limit for number, (flags, limit) in items.items() if flags & _MAX_REFERENCED}
 

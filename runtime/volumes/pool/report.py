@@ -1,4 +1,4 @@
-"""Tells the cluster whether this node can have a storage pool, and what is damaged in it."""
+"""Reports to the cluster whether this node can have a storage pool, and any damage in the pool."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.node.reporter import NodeReporter
 from runtime.volumes.pool.pool import StoragePool
 
 RECHECK_S = 15.0
-"""How soon a node without a pool notices that a person has removed the cause."""
+"""How often a node without a pool checks whether an admin has fixed the cause."""
 
 
 def make_pool_reporter(
@@ -27,9 +27,9 @@ def make_pool_reporter(
     pool: StoragePool,
     describe_damage: Callable[[], PoolDamage | None],
 ) -> NodeReporter:
-    """Return the reporter, which proposes only what the cluster's record lacks.
+    """Create the pool's reporter, which proposes a report only when the cluster's record is out of date.
 
-    `describe_damage` returns None until it knows, and the cluster's record then stays.
+    While `describe_damage` returns None, the damage is not yet known, and the cluster's record of it is kept.
     """
     changed, has_problem = pool.changed, False
 

@@ -1,4 +1,7 @@
-"""Has btrfs verify all checksums of a pool, and reads its error counters. Source: btrfs-scrub(8), btrfs-device(8)."""
+"""Runs `btrfs scrub` to verify all checksums in the storage pool, and reads the pool's error counters.
+
+Sources: btrfs-scrub(8), btrfs-device(8).
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from runtime import oom_scores
 from runtime.volumes.pool import btrfs
 
 BYTES_PER_SECOND = 32 << 20
-"""The idle I/O class has no effect on a loop device, and on most disks."""
+"""The scrub's speed limit. It is needed because the idle I/O class has no effect on loop devices or most disks."""
 _FS_INFO, _GET_DEV_STATS = 31, 52
 _FS_INFO_ARGS = struct.Struct("=Q8x16s992x")
 _COUNTERS = 5
@@ -59,7 +62,7 @@ async def scrub(root: Path) -> bool:
 
 
 async def _interrupt(process: trio.Process) -> None:
-    """After any other signal, the kernel continues the scrub."""
+    """Cancel the scrub with SIGINT. After any other signal, the kernel would continue it."""
     process.send_signal(signal.SIGINT)
     await trio.sleep(_CANCEL_S)
     process.kill()
@@ -67,7 +70,10 @@ async def _interrupt(process: trio.Process) -> None:
 
 @contextmanager
 def _limit_speed(root: Path) -> Iterator[None]:
-    """Keep an admin's limit. Linux before 5.14 has no limits, and a container's /sys may be read-only."""
+    """Limit the scrub's speed during the block, unless an admin has set a different limit.
+
+    This is best effort: Linux before 5.14 has no such limit, and a container's /sys may be read-only.
+    """
     with ExitStack() as stack:
         for limit in Path("/sys/fs/btrfs", _read_identity(root)[1], "devinfo").glob("*/scrub_speed_max"):
             with suppress(OSError):
@@ -83,6 +89,6 @@ def _lift(limit: Path) -> None:
 
 
 def _read_identity(root: Path) -> tuple[int, str]:
-    """Return the highest number of a device, and the file system's UUID."""
+    """Return the file system's highest device ID and its UUID."""
     last_device, uuid = _FS_INFO_ARGS.unpack(btrfs.call(root, btrfs.READ, _FS_INFO, bytes(_FS_INFO_ARGS.size)))
     return last_device, str(UUID(bytes=uuid))

@@ -1,4 +1,7 @@
-"""Finds out whether this machine can have a pool that its engine sees. It changes nothing and starts no program."""
+"""Checks whether this machine can have a btrfs storage pool that its container engine can access.
+
+The checks change nothing and start no programs.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +24,20 @@ _CONNECT_S = 1.0
 
 
 class Support(Struct, frozen=True):
-    """`kind`: a directory on btrfs, or a file on a loop device. `problem`: why there is no pool; "" if there can be."""
+    """The result of the check.
+
+    `kind` is "path" for a directory on btrfs, or "file" for an image file on a loop device. `problem` says why no pool
+    is possible, and is "" if one is.
+    """
 
     kind: Literal["", "path", "file"] = ""
     problem: str = ""
 
 
 def examine(directory: Path, docker_host: str) -> Support:
-    """Say what pool `directory` has or would get. `docker_host` is "" for the process engine.
+    """Return which kind of pool `directory` has or would get, or why it cannot have one.
 
-    An engine that does not answer is no problem of the pool's.
+    `docker_host` is "" for the process engine. An unresponsive engine does not count as a problem with the pool.
     """
     try:
         return _examine(directory, docker_host)
@@ -53,7 +60,7 @@ def _examine(directory: Path, docker_host: str) -> Support:
 
 
 def needs_file(root: Path) -> bool:
-    """Whether a pool with its files at `root`, which need not exist, must be in a file. Raises OSError."""
+    """Return whether a pool at `root`, which need not exist yet, requires an image file. Raises OSError."""
     existing = next(path for path in (root, *root.parents) if path.exists()).resolve()
     if not btrfs.is_btrfs(existing):
         return True
@@ -62,9 +69,10 @@ def needs_file(root: Path) -> bool:
 
 
 def is_below_subvolume(directory: Path, mountinfo: str) -> bool:
-    """Whether the mount with `directory` shows a plain folder of btrfs, as a bind mount may.
+    """Return whether the mount containing `directory` is rooted at a plain btrfs directory, as a bind mount may be.
 
-    `btrfs receive` takes the mount point for the top of a subvolume, and so refuses all increments there.
+    `btrfs receive` assumes that the mount point is the root of a subvolume, so it rejects all incremental streams
+    there.
     """
     fields = _find_mount(directory, mountinfo)
     options = dict(option.partition("=")[::2] for option in fields[-1].split(",")) if fields else {}
@@ -89,13 +97,16 @@ def _find_missing(*, is_file: bool) -> str:
 
 
 def _has_btrfs() -> bool:
-    """The first mount loads the module."""
+    """Return whether the kernel supports btrfs. The module need not be loaded, since the first mount loads it."""
     is_loaded = "btrfs" in (_PROC / "filesystems").read_text().split()
     return is_loaded or any((_MODULES / os.uname().release / "kernel/fs/btrfs").glob("btrfs.ko*"))
 
 
 def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> str:
-    """Return why the engine would not find the pool's files in `directory`, which is where the daemon `mounts` them."""
+    """Return why the engine could not access the pool's files in `directory`, or "" if it can.
+
+    `mounts` says whether the daemon mounts an image file there.
+    """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(_CONNECT_S)
         if connection.connect_ex(socket_path):
@@ -121,19 +132,22 @@ def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> 
 
 
 def is_propagated(directory: Path, own: str, other: str) -> bool:
-    """Whether a mount below `directory` reaches another mount namespace, by the mountinfo of both (proc(5))."""
+    """Return whether a mount under `directory` propagates to another mount namespace.
+
+    `own` and `other` are the mountinfo texts of the two namespaces; see proc(5).
+    """
     groups = {tag.partition(":")[2] for tag in _find_tags(directory, own) if tag.startswith("shared:")}
     return any(tag.partition(":")[2] in groups for tag in _find_tags(directory, other))
 
 
 def _find_tags(directory: Path, mountinfo: str) -> list[str]:
-    """Return the tags, such as ``shared:1``, of the mount that has `directory`."""
+    """Return the propagation tags, such as ``shared:1``, of the mount that contains `directory`."""
     fields = _find_mount(directory, mountinfo)
     return fields[6 : fields.index("-", 6)] if fields else []
 
 
 def _find_mount(directory: Path, mountinfo: str) -> list[str]:
-    """Return the fields of the mount that has `directory`; empty if there is none."""
+    """Return the mountinfo fields of the mount that contains `directory`; empty if there is none."""
     found: list[str] = []
     depth = 0
     for fields in map(str.split, mountinfo.splitlines()):

@@ -1,7 +1,7 @@
-"""The volumes in the pool, and the engine's volumes that lead to them.
+"""Manages the volumes in the storage pool, and the engine volumes that bind-mount them.
 
-The pool is the truth: each volume has its labels beside its subvolume. The engine's volume only says what to mount, so
-it is made again whenever it is missing, and a container cannot start while the pool is not mounted.
+The pool is the source of truth: each volume's labels are stored next to its subvolume. The engine volume only says what
+to mount, so it is re-created whenever it is missing, and a container cannot start while the pool is unmounted.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _DATA, _RECORD = "data", "volume.json"
 
 
 class PoolFailed(EngineBusy):
-    """The pool cannot be opened, or has refused a change. To callers, the pool is a part of the engine."""
+    """The pool cannot be opened, or has rejected a change. Callers treat this as an engine error."""
 
 
 class _Record(Struct, frozen=True):
@@ -40,7 +40,7 @@ class _Record(Struct, frozen=True):
 
 
 class PooledVolumes:
-    """The pooled volumes of one node, by engine name. Methods raise EngineError, and PoolFailed for the pool's part."""
+    """One node's pooled volumes, by engine name. Methods raise EngineError, or PoolFailed for pool errors."""
 
     def __init__(self, pool: StoragePool, engine: Engine) -> None:
         self._pool = pool
@@ -49,7 +49,7 @@ class PooledVolumes:
         self._damaged: set[str] = set()
 
     async def list(self) -> dict[str, VolumeState]:
-        """Return the volumes in the pool. It mounts an existing pool, but creates none."""
+        """Return the volumes in the pool. This mounts an existing pool, but never creates one."""
         if not self._pool.exists:
             return {}
         with _pool_errors():
@@ -57,19 +57,19 @@ class PooledVolumes:
             return await trio.to_thread.run_sync(self._read_all)
 
     async def create(self, name: str, labels: Mapping[str, str], source: Path | None = None) -> VolumeState:
-        """Create a durable volume, or return the one of that name. It is empty, or a snapshot of `source`."""
+        """Durably create a volume, either empty or as a snapshot of `source`. An existing one is returned as is."""
         with _pool_errors():
             await self._pool.open()
             async with self._lock:
                 return await trio.to_thread.run_sync(self._create, name, labels, source)
 
     async def limit(self, volume: VolumeState, limit_bytes: int | None) -> None:
-        """Limit the volume's size, or with None lift its limit."""
+        """Set the volume's size limit, or remove it if `limit_bytes` is None."""
         with _pool_errors():
             await self._pool.set_limit(Path(volume.path), limit_bytes)
 
     async def offer(self, volume: VolumeState, limit_bytes: int | None) -> None:
-        """Make sure that containers can mount the volume by its name, and that it has its limit."""
+        """Apply the volume's size limit, and ensure that an engine volume exists through which containers mount it."""
         await self.limit(volume, limit_bytes)
         async with self._lock:
             options = make_bind_options(volume.path)
@@ -92,12 +92,12 @@ class PooledVolumes:
             await self._engine.create_volume(volume.name, labels=volume.labels, options=options)
 
     async def remove(self, name: str) -> None:
-        """Delete a volume with everything in its folder; nothing is fine. Raises VolumeInUse, too."""
+        """Delete a volume and everything in its directory, if it exists. May also raise VolumeInUse."""
         async with self._lock:
             if self._pool.exists:
                 with _pool_errors():
                     await self._pool.open()
-            # First, because the engine knows whether a container has the volume.
+            # Remove the engine volume first, because the engine knows whether a container is using it.
             with suppress(VolumeNotFound):
                 await self._engine.remove_volume(name)
             if self._pool.is_open:
@@ -137,14 +137,14 @@ class PooledVolumes:
             except OSError:
                 remove_tree(new)
                 raise
-        # Also for an existing volume: a daemon may have died before this line.
+        # Sync an existing volume too, since a daemon may have died before this line.
         btrfs.sync(folder)
         if not (folder / _DATA).is_dir():
             raise EngineError(f"the data of {folder} is missing")
         return _read(folder)
 
     def _remove(self, name: str) -> None:
-        """Rename the folder first: half a volume must not be found after a crash."""
+        """Delete a volume's directory, renaming it first so that a crash cannot leave a partial volume."""
         folder = self._find_folder(name)
         if not folder.exists():
             return
@@ -153,7 +153,7 @@ class PooledVolumes:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            # A full btrfs keeps a reserve for deletions, but none for a rename. A subvolume goes in one step, too.
+            # A full btrfs reserves space for deletions, but not for a rename. Deleting the subvolume is also atomic.
             if (folder / _DATA).exists():
                 remove_tree(folder / _DATA)
         remove_tree(folder)

@@ -1,4 +1,4 @@
-"""Stores a volume or a dump: each pack, then its index file, and finally the snapshot."""
+"""Backs up a volume or a dump in restic's format: each pack, then its index file, and finally the snapshot."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _REPAIRED = "data that the repository has lost, or that is damaged there, was up
 
 
 class _Staged(Struct, frozen=True):
-    """A pack in the scratch file."""
+    """The position and blobs of a pack that is staged in the scratch file."""
 
     offset: int
     length: int
@@ -44,14 +44,14 @@ class _Staged(Struct, frozen=True):
 
 
 class SnapshotBackup:
-    """The backup of one volume while it is made. Methods raise StoreError, and OSError or ArchiveError for local files.
+    """One volume's backup in progress. Methods raise StoreError, and OSError or ArchiveError for local files.
 
     Attributes:
         is_incomplete: whether to label the snapshot as part of an incomplete recovery point.
 
     Args:
-        volume: its bare name, by which restic's users find the snapshot.
-        open_scratch: returns a temporary file, which the caller closes in the end.
+        volume: the volume's name without its namespace, by which users of restic find the snapshot.
+        open_scratch: returns a temporary file, which the caller closes at the end.
     """
 
     def __init__(
@@ -74,19 +74,19 @@ class SnapshotBackup:
         self.is_incomplete = False
 
     def build_on(self, previous: StoredData) -> None:
-        """Skip the files that are unchanged since `previous`."""
+        """Use `previous` as the parent snapshot, so that unchanged files are skipped."""
         if previous.tree:
             self._uploaded = Pass(tree=previous.tree, settled_s=previous.settled_s)
 
     async def upload(self, root: Path, began_s: float | None = None) -> None:
-        """Read `root`, and upload its new blobs meanwhile. For a snapshot, `began_s` is a time before it was taken."""
+        """Read `root` and upload its new blobs. For a snapshot, `began_s` must be a time before it was taken."""
         read = partial(self._read, root, time.time() if began_s is None else began_s, is_frozen=False)
         self._uploaded, self._staged = await self._upload_from(read), None
 
     async def stage(self, root: Path) -> None:
-        """Read `root` again without using the network, as while its writers are frozen.
+        """Read `root` again into a local file without using the network, for example while its writers are frozen.
 
-        If this is cancelled or fails, the backup remains as it was.
+        If this is cancelled or fails, the backup is unchanged.
         """
         file, packs = self._open_scratch(), list[_Staged]()
 
@@ -102,7 +102,7 @@ class SnapshotBackup:
             raise
 
     async def finish(self) -> StoredData:
-        """Upload the staged packs, and complete the snapshot of the last pass."""
+        """Upload the staged packs, and write the snapshot for the last pass."""
         if self._staged is not None:
             staged, file, packs = self._staged
 
@@ -118,7 +118,7 @@ class SnapshotBackup:
         return await self._commit(self._uploaded, is_dump=False)
 
     async def write_dump(self, pieces: AsyncIterator[bytes]) -> StoredData:
-        """Store the output in `pieces`, which are in the form of `dump_format`."""
+        """Store a database dump from the chunks in `pieces`, which are in the format of `dump_format`."""
         source = ThreadReader(pieces)
 
         def write(writer: BlobWriter) -> Pass:
@@ -137,7 +137,7 @@ class SnapshotBackup:
         return await self._commit(replace(done, size_bytes=source.received_bytes), is_dump=True)
 
     async def write_project(self, files: Mapping[str, bytes]) -> StoredData:
-        """Store a compose project. `files` has the contents by relative path."""
+        """Store a compose project. `files` maps relative paths to contents."""
         return await self._commit(await self._upload_from(partial(write_project, self._point_id, files)), is_dump=False)
 
     def _read(self, root: Path, began_s: float, writer: BlobWriter, *, is_frozen: bool) -> Pass:
@@ -155,7 +155,7 @@ class SnapshotBackup:
             ).write_all()
 
     async def _upload_from(self, write: Callable[[BlobWriter], T]) -> T:
-        """Run `write` in a thread, and upload its packs meanwhile."""
+        """Run `write` in a thread, uploading the packs that it produces concurrently."""
         slots = trio.Semaphore(_PARALLEL_UPLOADS)
 
         async def upload(packs: list[NewPack]) -> None:
@@ -175,7 +175,11 @@ class SnapshotBackup:
         return result
 
     async def _commit(self, done: Pass, *, is_dump: bool) -> StoredData:
-        """From the snapshot on, every prune keeps the data. What a prune has marked before that is copied."""
+        """Write the snapshot, and make sure that all its blobs are safe from concurrent prunes.
+
+        Once the snapshot exists, every prune keeps its data. Blobs in packs that a prune marked earlier are copied to
+        new packs.
+        """
         blobs, store, backoff = self._blobs, self._blobs.store, Backoff()
         sealed = store.encode_snapshot(
             self._stack, self._point_id, self._volume, done.tree, is_dump=is_dump, is_incomplete=self.is_incomplete

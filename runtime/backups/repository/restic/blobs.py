@@ -1,4 +1,4 @@
-"""The blobs of a restic repository, for the duration of one backup, restore or prune."""
+"""Reads, verifies and copies the blobs of a restic repository during one backup, restore or prune."""
 
 from __future__ import annotations
 
@@ -36,11 +36,14 @@ _REQUIRED_KEYS = 1000
 
 
 class Blobs(Catalog):
-    """Async methods raise StoreError. The others block, and must run in `run_blocking`.
+    """Access to a restic repository's blobs, with damage detection and fallback to other copies.
+
+    Async methods raise StoreError. The other methods block, and must run in `run_blocking`.
 
     Attributes:
         doubtful: the packs that a backup must read back before it reuses any of their blobs.
-        uses_cached_trees: not in a backup. It would inherit a damaged tree, which costs all the files below it.
+        uses_cached_trees: whether trees may be read from the local cache. This must be off in a backup, which could
+            otherwise inherit a damaged tree and lose all the files below it.
     """
 
     def __init__(self, store: ResticStore, index: Index) -> None:
@@ -53,7 +56,7 @@ class Blobs(Catalog):
         self._has_looked_again = False
 
     async def adopt(self, run: str) -> None:
-        """Write the index files that intact packs lack, as if the backup `run` had uploaded them."""
+        """Write the missing index files of intact packs, as if the backup `run` had uploaded them."""
 
         async def adopt(pack: Pack) -> None:
             try:
@@ -69,7 +72,9 @@ class Blobs(Catalog):
         await run_each(adopt, [each for each in self.index.list_packs() if each.is_sound and not each.index_files])
 
     async def mark_truncated(self) -> None:
-        """Mark the packs that have a wrong size. A prune looks for damage in the listings, which cannot show this."""
+        """Mark the packs that have the wrong size. A prune looks for damage only in the listings, which cannot show
+        this.
+        """
         truncated = {each.id for each in self.index.list_packs() if each.stored_bytes not in (None, each.size_bytes)}
         await run_each(self.store.mark, truncated - self.marks)
 
@@ -81,7 +86,10 @@ class Blobs(Catalog):
         (await self.write_index(PackList(name, new.blobs), run)).stored_bytes = len(new.data)
 
     async def write_index(self, listed: PackList, run: str) -> Pack:
-        """Each pack has its own index file, so that a prune frees space on a full target without writing any."""
+        """Write the index file for one pack.
+
+        Each pack has its own index file, so that a prune can free space on a full target without writing any.
+        """
         sealed = await run_blocking(self.store.key.seal_json, IndexFile([listed], run))
         name = await self.store.add(INDEX, sealed)
         await self.store.remember(name, sealed)
@@ -92,7 +100,7 @@ class Blobs(Catalog):
         return pack
 
     async def note_damage(self, folder: str, name: str) -> None:
-        """Stop relying on a pack or an index file, and let the next backup know."""
+        """Stop relying on a damaged pack or index file, and mark it in the repository for the next backup."""
         if name in self.damaged:
             return
         self.damaged[name] = self.store.describe(folder, name)
@@ -117,7 +125,7 @@ class Blobs(Catalog):
         self.doubtful.discard(pack)
 
     async def _note_absence(self, pack: Pack) -> None:
-        """A prune may have moved its blobs."""
+        """Record that a pack is missing, and refresh the index, since a prune may have moved its blobs."""
         async with self._refreshing:
             if pack.stored_bytes is not None:
                 await self.refresh()
@@ -130,7 +138,10 @@ class Blobs(Catalog):
                 self._has_looked_again = True
 
     def locate(self, key: bytes) -> list[Place]:
-        """Like `Index.locate`. A listing during a prune may miss both the old and the new pack, so it is repeated."""
+        """Like `Index.locate`, but refresh the listing once if the blob is not found.
+
+        A listing during a prune may miss both the old and the new pack.
+        """
         places = self.index.locate(key)
         if (places and places[0].exists) or self._has_looked_again:
             return places
@@ -138,7 +149,7 @@ class Blobs(Catalog):
         return self.index.locate(key)
 
     async def read(self, wanted: Iterable[Place], *, is_sealed: bool = False) -> dict[bytes, tuple[Place, bytes]]:
-        """Return the verified blobs by their keys, from any copy. Those that cannot be read are left out."""
+        """Read and verify blobs from any copy, and return them by key. Unreadable blobs are omitted."""
         places, found = list({each.key: each for each in wanted}.values()), dict[bytes, tuple[Place, bytes]]()
         tried: set[tuple[bytes, Pack]] = set()
 
@@ -181,7 +192,10 @@ class Blobs(Catalog):
         return found
 
     def read_tree(self, tree_id: str) -> Iterator[Node]:
-        """Raises Corrupt before it returns. The iterator raises it only for a tree that was invalid when written."""
+        """Return an iterator over a tree's entries. Raises Corrupt if the tree cannot be read.
+
+        The iterator itself raises Corrupt only for a tree that was already invalid when it was written.
+        """
         if (kept := self.index.recall_tree(tree_id)) is not None:
             return decode_tree(_expand_tree(*kept))
         key, tried = make_key("tree", tree_id), set[Pack]()
@@ -199,7 +213,10 @@ class Blobs(Catalog):
         raise Corrupt
 
     async def _spool_pack(self, pack: Pack) -> bool:
-        """One request for each directory would take too long."""
+        """Download a whole pack of trees to the local spool file, and return whether the pack exists.
+
+        One request per directory would take too long.
+        """
         try:
             # An intact copy in the cache would hide the damage of a marked pack.
             if self.uses_cached_trees and not pack.is_marked:
@@ -216,7 +233,7 @@ class Blobs(Catalog):
         return True
 
     def require_tree(self, root: str) -> None:
-        """Add a tree and everything below it to the needed blobs. Raises Corrupt."""
+        """Add a tree and everything below it to the set of needed blobs. Raises Corrupt."""
         waiting, keys = [root], list[bytes]()
         while waiting:
             trio.from_thread.check_cancelled()
@@ -232,7 +249,7 @@ class Blobs(Catalog):
         self.index.require(keys)
 
     async def copy(self, places: Collection[Place], run: str) -> bool:
-        """Copy blobs into new packs, except those that cannot be read. Returns whether any was copied."""
+        """Copy the readable blobs among `places` into new packs, and return whether any was copied."""
         full: list[NewPack] = []
         builders = {False: PackBuilder(self.store.key, "data", full.append)}
         builders[True] = PackBuilder(self.store.key, "tree", full.append)
@@ -252,7 +269,10 @@ class Blobs(Catalog):
         return has_copied
 
     async def secure(self, run: str) -> Survey:
-        """After a `refresh`, copy the needed blobs out of packs that may be deleted, and return the result."""
+        """Copy the needed blobs out of packs that may be deleted, and return how they are now stored.
+
+        Call `refresh` first.
+        """
         survey = await run_blocking(self.index.survey)
         if await self.copy(survey.endangered, run):
             await self.refresh()
@@ -261,7 +281,7 @@ class Blobs(Catalog):
 
 
 def split_batches(places: Iterable[Place]) -> Iterator[list[Place]]:
-    """Yield the places in stored order, in batches that fit into memory."""
+    """Yield the blob locations in stored order, in batches that fit in memory."""
     batch, size = list[Place](), 0
     for place in sorted(places, key=_find_position):
         batch.append(place)
@@ -277,7 +297,7 @@ def _find_position(place: Place) -> tuple[int, int]:
 
 
 def _group_ranges(places: Iterable[Place]) -> list[list[Place]]:
-    """Return the blobs that are read with one request each."""
+    """Group nearby blobs, so that each group can be read with one range request."""
     groups: list[list[Place]] = []
     for place in sorted(places, key=_find_position):
         first, last = (groups[-1][0], groups[-1][-1]) if groups else (None, None)
@@ -290,14 +310,17 @@ def _group_ranges(places: Iterable[Place]) -> list[list[Place]]:
 
 
 def _expand_tree(packed: bytes, size: int) -> Iterable[bytes]:
-    """Each open level of a deep tree would otherwise keep a decompressor."""
+    """Decompress a tree, eagerly if it is small.
+
+    Otherwise every open level of a deep tree would keep a decompressor alive.
+    """
     pieces = expand(packed, size, zstandard.ZstdDecompressor())
     return list(pieces) if size < _SMALL_TREE_BYTES else pieces
 
 
 @asynccontextmanager
 async def open_blobs(store: ResticStore, scratch: Path | None = None) -> AsyncIterator[Blobs]:
-    """Raises StoreError."""
+    """Load a restic repository's index and yield its `Blobs`, then update the node's cache. Raises StoreError."""
     with closing(Index(scratch)) as index:
         blobs = Blobs(store, index)
         await blobs.load()

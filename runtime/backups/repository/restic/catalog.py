@@ -22,11 +22,12 @@ _MAX_HEADER_BYTES = 32 << 20
 
 
 class Catalog(ABC):
-    """The listed objects of a repository, and the index of their blobs. Methods raise StoreError.
+    """The listed objects of a restic repository, and the index of their blobs. Methods raise StoreError.
 
     Attributes:
-        marks, pack_sizes, index_files: what `refresh` has listed. Each index file has its packs; none if it is damaged.
-        damaged: the objects that could not be read, as their paths.
+        marks, pack_sizes, index_files: the listings from `refresh`. `index_files` maps each index file to its packs, or
+            to none if it is damaged.
+        damaged: the paths of the objects that could not be read.
     """
 
     def __init__(self, store: ResticStore, index: Index) -> None:
@@ -41,13 +42,13 @@ class Catalog(ABC):
         """Record that a pack or an index file is damaged."""
 
     async def load(self) -> None:
-        """Build the index, from the node's cache as far as that has the listed index files."""
+        """Build the index, using the node's cache for the listed index files that it contains."""
         await run_blocking(self.index.attach, self.store.cache)
         await self.refresh()
         await self.save()
 
     async def save(self) -> None:
-        """Update the node's cache. Nothing else may use the catalog meanwhile."""
+        """Update the node's cache. Nothing else may use the catalog concurrently."""
         if self.store.cache is not None:
             await run_blocking(self.index.save, self.store.cache, self.index_files, self._index_sizes)
             unsaved = (name for name in self.index_files if name not in self.index.saved_files)
@@ -55,10 +56,11 @@ class Catalog(ABC):
             await self.store.trim_cache({index_cache.FOLDER, *unsaved, *trees})
 
     async def refresh(self) -> None:
-        """Reconcile the index with the listings.
+        """List the index files, deletion marks and packs, and reconcile the index with them.
 
-        Their order matters. An index file is written after its pack, and a mark is deleted after it. So a listed index
-        file without a pack shows a loss, and a listed pack without a mark had none when the marks were listed.
+        The order of the listings matters. An index file is written after its pack, and a mark is deleted after its
+        pack. A listed index file without a pack therefore indicates a loss, and a listed pack without a mark had no
+        mark when the marks were listed.
         """
         index_sizes = await self.store.list_sizes(INDEX)
         marks = set(await self.store.list_sizes(MARKS))
@@ -96,7 +98,7 @@ class Catalog(ABC):
         return [self.index.add(each, file.run) for each in file.complete or file.packs]
 
     async def read_header(self, name: str, size: int) -> PackList:
-        """Also raises Corrupt."""
+        """Read the list of blobs from a pack's own header. Can also raise Corrupt."""
         end = max(0, size - LENGTH_BYTES)
         length = int.from_bytes(await self.store.read(DATA, name, end, LENGTH_BYTES), "little")
         if length > min(end, _MAX_HEADER_BYTES):
@@ -109,7 +111,7 @@ class Catalog(ABC):
         return PackList(name, blobs)
 
     async def _load_header(self, name: str, size: int) -> None:
-        """Its index file is damaged, or was never written."""
+        """Add a pack to the index from its header, because its index file is damaged or was never written."""
         try:
             await run_blocking(self.index.add, await self.read_header(name, size), "")
         except (ObjectMissing, Corrupt):

@@ -24,11 +24,11 @@ _NONCE_BYTES, _SALT_BYTES = 16, 64
 _COMPRESSED = b"\x02"
 _MAX_JSON_BYTES = 256 << 20
 _POLYNOMIAL = "25b468838dcb75"
-"""Only restic's own backups use it, but it must be irreducible."""
+"""The chunker polynomial. Only restic's own backups use it, but it must be irreducible."""
 
 
 class Corrupt(Exception):
-    """Stored bytes are not what was written."""
+    """The stored bytes differ from what was written."""
 
 
 def compute_id(data: bytes | memoryview) -> str:
@@ -36,7 +36,7 @@ def compute_id(data: bytes | memoryview) -> str:
 
 
 class Passkey(Struct, frozen=True):
-    """The scrypt hash of the passphrase, with which key files are written when nobody is there to enter it."""
+    """The scrypt hash of the passphrase, which lets key files be written without a user entering the passphrase."""
 
     cost: int
     salt: bytes
@@ -44,7 +44,10 @@ class Passkey(Struct, frozen=True):
 
 
 def derive_passkey(passphrase: bytes) -> Passkey:
-    """Block for about a second. It takes as much memory as the repository's own key file. Raises KeyUnavailable."""
+    """Hash the passphrase with scrypt. Raises KeyUnavailable.
+
+    This blocks for about a second, and uses as much memory as unlocking the repository's own key file.
+    """
     cost, salt = sealing.MEMORY_BYTES >> 10, os.urandom(_SALT_BYTES)
     try:
         return Passkey(cost, salt, key_derivation.derive_scrypt(passphrase, salt, cost))
@@ -53,7 +56,7 @@ def derive_passkey(passphrase: bytes) -> Passkey:
 
 
 class _Counter(threading.local):
-    """AES in counter mode. Creating a context takes longer than a small blob does, so each thread keeps one."""
+    """AES in counter mode. Each thread reuses one context, as creating it takes longer than a small blob does."""
 
     def __init__(self, secret: bytes) -> None:
         self._context = Cipher(algorithms.AES(secret), modes.CTR(bytes(_NONCE_BYTES))).encryptor()
@@ -65,7 +68,10 @@ class _Counter(threading.local):
 
 
 class Key:
-    """`secret` has 32 bytes for AES, and the 16 bytes each of the MAC's k and r. Threads may share a key."""
+    """A restic master key, which threads may share.
+
+    `secret` holds 32 bytes for AES, followed by 16 bytes each for the MAC's k and r.
+    """
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
@@ -81,7 +87,7 @@ class Key:
         return b"".join((nonce, encrypted, Poly1305.generate_tag(self._find_mac_key(nonce), encrypted)))
 
     def open(self, sealed: bytes | memoryview) -> bytes:
-        """Raises Corrupt."""
+        """Authenticate and decrypt. Raises Corrupt."""
         if len(sealed) < OVERHEAD_BYTES:
             raise Corrupt
         nonce, encrypted = bytes(sealed[:_NONCE_BYTES]), memoryview(sealed)[_NONCE_BYTES:-_NONCE_BYTES]
@@ -95,7 +101,7 @@ class Key:
         return self._seal_file(_COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value)))
 
     def open_json(self, sealed: bytes, kind: type[T]) -> T:
-        """Raises Corrupt."""
+        """Decrypt, decompress and decode a JSON file. Raises Corrupt."""
         plain = self.open(sealed)
         try:
             if plain.startswith(_COMPRESSED):
@@ -107,11 +113,15 @@ class Key:
             raise Corrupt from error
 
     def seal_repeatably(self, value: object) -> bytes:
-        """Without compression, the result does not depend on a library's version."""
+        """Encrypt JSON deterministically. It is not compressed, so the result does not depend on a library's
+        version.
+        """
         return self._seal_file(msgspec.json.encode(value))
 
     def _seal_file(self, plain: bytes) -> bytes:
-        """Nodes that write the same file at once must agree on its bytes, so the nonce depends on the plaintext."""
+        """Encrypt with a nonce derived from the plaintext, so that nodes writing the same file produce the same
+        bytes.
+        """
         nonce = hashlib.blake2b(plain, key=self._secret, digest_size=_NONCE_BYTES, person=b"hivemind-nonce").digest()
         return self.seal(plain, nonce)
 
@@ -120,7 +130,7 @@ class Key:
         return self.seal_repeatably({"version": 2, "id": repository_id, "chunker_polynomial": _POLYNOMIAL})
 
     def encode_key_file(self, passkey: Passkey) -> bytes:
-        """Return the file from which restic gets this key with the passphrase."""
+        """Return the restic key file that unlocks this key with the passphrase."""
         master = {"mac": {"k": self._secret[32:48], "r": self._secret[48:]}, "encrypt": self._secret[:32]}
         origin = {"created": "1970-01-01T00:00:00Z", "username": "hivemind", "hostname": "hivemind"}
         derivation = {"kdf": "scrypt", "N": passkey.cost, "r": 8, "p": 1, "salt": passkey.salt}

@@ -1,7 +1,8 @@
-"""Where each blob is. A repository may have millions, so they are in SQLite instead of in memory.
+"""The blob index of a restic repository: which pack holds each blob, and at which offset.
 
-The rows are in two tables: `saved.blobs` in the read-only file of `index_cache`, and `main.blobs` in a temporary
-database, for the packs that this file lacks. Saved rows count only if `load_saved` has found their index file listed.
+A repository may have millions of blobs, so the index is kept in SQLite rather than in memory. The rows are in two
+tables: `saved.blobs` in the read-only file from `index_cache`, and `main.blobs` in a temporary database for the packs
+that this file lacks. Saved rows count only if `load_saved` has found their index file in the listing.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from runtime.volumes.backups.store import StoreError
 T = TypeVar("T")
 _SPOOLED_BYTES = 1 << 20
 _FILE_COST = 50
-"""Loading an index file takes about as long as this many of its rows."""
+"""Loading an index file takes about as long as loading this many rows."""
 _MAX_STALE_SHARE = 1 / 64
 """Saving rewrites all rows, so it waits until this share of the index has changed."""
 _BLOBS = "blobs (key BLOB, pack INT, offset INT, length INT, size INT, PRIMARY KEY (key, pack)) WITHOUT ROWID"
@@ -41,7 +42,10 @@ WITH RECURSIVE positions(n) AS (
     SELECT 0 WHERE length(:keys) UNION ALL SELECT n + 1 FROM positions WHERE (n + 1) * 33 < length(:keys)
 ), wanted AS (SELECT n, substr(:keys, n * 33 + 1, 33) AS key FROM positions)
 """
-"""Splits concatenated keys. Each step of a statement releases the GIL, so batches have one parameter and one row."""
+"""SQL that splits a parameter of concatenated keys into rows.
+
+Each step of a statement releases the GIL, so a batch uses a single parameter and returns a single row.
+"""
 _COPIES = """
 (SELECT * FROM wanted CROSS JOIN main.blobs USING (key)
 UNION ALL SELECT * FROM wanted CROSS JOIN saved.blobs USING (key))
@@ -52,7 +56,7 @@ SELECT needed.key AS key, CASE count(a.pack) + count(b.pack) WHEN 1 THEN ifnull(
 FROM needed LEFT JOIN main.blobs a ON a.key = needed.key LEFT JOIN saved.blobs b ON b.key = needed.key
 GROUP BY needed.key
 """
-"""Each needed blob with its pack, or with NULL unless it has exactly one copy."""
+"""Selects each needed blob with its pack, or with NULL unless it has exactly one copy."""
 _TOTALS = f"SELECT pack, sum(length), sum(ifnull(nullif(size, 0), length)) FROM ({_SURVEY}) GROUP BY pack"
 _SCHEMA = f"""
 PRAGMA journal_mode = OFF;
@@ -65,7 +69,7 @@ CREATE TABLE seen (digest BLOB PRIMARY KEY, id TEXT) WITHOUT ROWID;
 
 
 async def run_blocking(function: Callable[..., T], *arguments: object) -> T:
-    """Run a function that uses an index in a worker thread. Raises StoreError for the index's errors."""
+    """Run a function that uses an index in a worker thread. SQLite errors are raised as StoreError."""
     import sqlite3
 
     try:
@@ -76,13 +80,14 @@ async def run_blocking(function: Callable[..., T], *arguments: object) -> T:
 
 @dataclass(eq=False, slots=True)
 class Pack:
-    """What is known of a pack.
+    """The index's record of one pack file.
 
     Attributes:
-        size_bytes, stored_bytes: the size that it should have, and the one that it is listed with; None if it is not.
-        weight: the size by which its waste is judged.
-        run: the point id of the backup that uploaded it, or "".
-        index_files: the stored ones that list it.
+        size_bytes, stored_bytes: the expected size, and the size in the listing, which is None if the pack is not
+            listed.
+        weight: the size against which the pack's wasted space is measured.
+        run: the point id of the backup that uploaded the pack, or "".
+        index_files: the stored index files that list the pack.
     """
 
     id: str
@@ -102,12 +107,12 @@ class Pack:
 
     @property
     def is_usable(self) -> bool:
-        """Whether a backup may rely on it, and restic finds it."""
+        """Whether a backup may rely on the pack: it is intact, unmarked, and listed in an index file for restic."""
         return self.is_sound and bool(self.index_files)
 
 
 class Place(NamedTuple):
-    """A copy of a blob. `size` is its `uncompressed_length`."""
+    """The location of one copy of a blob. `size` is its `uncompressed_length`."""
 
     key: bytes
     pack: Pack
@@ -130,10 +135,10 @@ class Place(NamedTuple):
 
 @dataclass
 class Survey:
-    """How the needed blobs are stored.
+    """A summary of how the needed blobs are stored.
 
     Attributes:
-        weights: how much of each pack is needed. Of several copies of a blob, one counts.
+        weights: how much of each pack is needed. If a blob has several copies, only one counts.
         endangered: the copies of blobs that are in no usable pack.
         unknown: the number of blobs that are in no pack at all.
     """
@@ -153,12 +158,12 @@ class Survey:
 
 
 def _rank(place: Place) -> tuple[bool, bool, str, str]:
-    """Concurrent prunes should prefer the same copy."""
+    """The sort key that puts the best copy first. It is deterministic, so concurrent prunes prefer the same copy."""
     return not place.pack.is_usable, not place.exists, place.pack.run, place.pack.id
 
 
 class Index:
-    """The methods block, and may be called from several threads.
+    """The SQLite index of a repository's blobs. The methods block, and may be called from several threads.
 
     Args:
         scratch: a directory for a temporary file.
@@ -186,7 +191,7 @@ class Index:
             self._spool.close()
 
     def attach(self, cache: Path | None) -> None:
-        """Open the saved index in the directory `cache`, if it has one. Call this first."""
+        """Open the saved index in the directory `cache`, if there is one. Call this first."""
         database = self._database
         if cache is None or not index_cache.load(cache, lambda uri: database.execute("ATTACH ? AS saved", (uri,))):
             database.executescript("ATTACH ':memory:' AS saved;" + _SAVED_SCHEMA.format("saved"))
@@ -195,7 +200,7 @@ class Index:
         ((self._next_number, self._saved_cost),) = database.execute(query, (_FILE_COST,))
 
     def load_saved(self, sizes: Mapping[str, int]) -> dict[str, list[Pack]]:
-        """Add the packs of the index files that were saved with these sizes, and return them by file."""
+        """Add the packs of the saved index files whose sizes match `sizes`, and return them by file."""
         files: dict[str, list[Pack]] = {}
         with self._lock:
             for name, size, pack_id, number, is_tree, *rest in self._database.execute("SELECT * FROM saved.packs"):
@@ -209,7 +214,7 @@ class Index:
         return files
 
     def save(self, cache: Path, files: Mapping[str, Sequence[Pack]], sizes: Mapping[str, int]) -> None:
-        """Save the contents of these index files for later operations, unless the saved index is nearly the same."""
+        """Save the contents of these index files for later operations, unless the saved index is nearly up to date."""
         costs = {False: 0, True: 0}
         for name in sizes:
             for pack in files.get(name, ()):
@@ -261,7 +266,7 @@ class Index:
         return list(self._numbered.values())
 
     def locate(self, key: bytes) -> list[Place]:
-        """Return the copies of a blob, with the best one first."""
+        """Return all copies of a blob, best first."""
         query = "SELECT * FROM main.blobs WHERE key = :key UNION ALL SELECT * FROM saved.blobs WHERE key = :key"
         with self._lock:
             rows = self._database.execute(query, {"key": key}).fetchall()
@@ -269,7 +274,7 @@ class Index:
         return places if len(places) <= 1 else sorted(places, key=_rank)
 
     def locate_usable(self, blob_ids: Sequence[str]) -> dict[str, Place]:
-        """Return a copy of each of these data blobs that is in a usable pack."""
+        """Return the location in a usable pack of each of these data blobs that has one."""
         row = "printf('[%d,%d,%d,%d,%d]', n, pack, offset, length, size)"
         query, keys = f"{_WITH_KEYS} SELECT group_concat({row}) FROM {_COPIES}", join_data_keys(blob_ids)
         with self._lock:
@@ -281,7 +286,7 @@ class Index:
         }
 
     def find_packs(self, blob_ids: Sequence[str]) -> list[Pack] | None:
-        """Return all packs that have any of these data blobs; None if a blob or one of its packs is unknown."""
+        """Return all packs that hold any of these data blobs, or None if a blob or one of its packs is unknown."""
         query = f"{_WITH_KEYS} SELECT count(DISTINCT n), group_concat(DISTINCT pack) FROM {_COPIES}"
         with self._lock:
             ((count, listed),) = self._database.execute(query, {"keys": join_data_keys(blob_ids)})
@@ -290,7 +295,7 @@ class Index:
         return packs if (count, len(packs)) == (len(blob_ids), len(numbers)) else None
 
     def require(self, keys: Iterable[bytes]) -> bool:
-        """Add blobs to those that `survey` is about. Returns whether any is new."""
+        """Add blobs to the needed set that `survey` examines, and return whether any was new."""
         statement = f"INSERT OR IGNORE INTO needed {_WITH_KEYS} SELECT key FROM wanted"
         with self._lock:
             return self._database.execute(statement, {"keys": b"".join(keys)}).rowcount > 0
@@ -318,7 +323,7 @@ class Index:
         return found
 
     def spool(self, data: bytes) -> int:
-        """Keep bytes locally, and return their offset. Raises StoreError."""
+        """Append bytes to the local spool file, and return their offset. Raises StoreError."""
         with self._lock:
             try:
                 offset = self._spool.seek(0, 2)
@@ -334,7 +339,7 @@ class Index:
             return self._spool.read(length)
 
     def keep_tree(self, tree_id: str, packed: bytes, size: int) -> None:
-        """Keep a compressed tree that was written here, so that the next pass needs no network."""
+        """Cache a compressed tree that this backup wrote, so that the next pass needs no network."""
         if self._find_tree(tree_id) is None:
             row = tree_id, self.spool(packed), len(packed), size
             with self._lock:
@@ -350,7 +355,7 @@ class Index:
         return None if row is None else (self.read_spooled(*row[:2]), row[2])
 
     def keep_digest(self, digest: bytes, blob_id: str) -> None:
-        """Remember a stored blob by a digest that is faster than its id."""
+        """Remember a stored blob under a digest that is faster to compute than its id."""
         with self._lock:
             self._database.execute("INSERT OR IGNORE INTO seen VALUES (?, ?)", (digest, blob_id))
 
@@ -361,5 +366,8 @@ class Index:
 
 
 def _weigh(is_tree: bool, length: int, size: int) -> int:
-    """How well a tree compresses is chance, since it has times and inodes. That must not decide what a prune does."""
+    """Return a blob's weight for pruning decisions: its stored length, or for a tree its uncompressed size.
+
+    Trees contain times and inodes, so how well they compress is random, and must not affect what a prune does.
+    """
     return size or length if is_tree else length

@@ -1,8 +1,8 @@
-"""The files in which a node keeps a repository's index between operations. The functions block.
+"""A node's on-disk cache of a restic repository's blob index. The functions block.
 
-A saved index is a SQLite database that never changes. Its name has its checksum, so a damaged or partly written file is
-never used, and no lock or fsync is needed. It only says what the index files contain, which never changes either.
-Whether an index file or a pack exists, or is marked, always comes from a new listing.
+A saved index is an immutable SQLite database. Its name is its checksum, so a damaged or partly written file is never
+used, and no lock or fsync is needed. It records only the contents of index files, which never change either. Whether an
+index file or pack exists, or is marked, always comes from a fresh listing.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from runtime.folders import list_folder, read_entries
 log = structlog.get_logger()
 
 FOLDER = "index-1"
-"""The subdirectory of the stack's cache. Its number changes with the database's schema."""
+"""The subdirectory of the stack's cache. The number changes with the database schema."""
 _UNFINISHED = ".unfinished"
 
 
 def load(cache: Path, attach: Callable[[str], object]) -> bool:
-    """Pass the URI of an intact saved index to `attach`. Returns whether that has succeeded."""
+    """Pass the URI of an intact saved index to `attach`, and return whether that succeeded."""
     import sqlite3
 
     try:
@@ -39,7 +39,7 @@ def load(cache: Path, attach: Callable[[str], object]) -> bool:
 
 
 def save(cache: Path, write: Callable[[str], object]) -> bool:
-    """Replace the saved index by the database that `write` creates at a URI. Returns whether that has succeeded."""
+    """Replace the saved index with the database that `write` creates at a URI. Return whether that succeeded."""
     import sqlite3
 
     path = cache / FOLDER / (secrets.token_hex(8) + _UNFINISHED)
@@ -52,7 +52,7 @@ def save(cache: Path, write: Callable[[str], object]) -> bool:
             saved = path.replace(path.with_name(_compute_checksum(path)))
         finally:
             path.unlink(missing_ok=True)
-        # Operations that use an older file keep it open.
+        # Operations that are using an older file still have it open, so it can be deleted.
         for each in replaced:
             if each != saved:
                 each.unlink(missing_ok=True)

@@ -1,6 +1,6 @@
-"""The time, host, paths and tags of snapshots, by which restic selects and groups them.
+"""The time, host, paths and tags of restic snapshots, by which restic selects and groups them.
 
-`restic forget` applies its policy to each combination of host and paths. So each volume has its own path, and
+`restic forget` applies its policy to each combination of host and paths. Each volume therefore has its own path, and
 incomplete recovery points have their own host. Paths are only labels: a restore creates the entries of the root tree.
 """
 
@@ -13,11 +13,13 @@ from consensus.model.recovery_point import RecoveryPoint, StoredData, parse_id_t
 from runtime.backups.repository.restic.trees import DUMP, VOLUME, format_time
 
 PROJECT = "project"
-"""The directory in the snapshot of a stack's compose project."""
+"""The name of the top-level directory in the snapshot of a stack's compose project."""
 PROJECT_TAG, INCOMPLETE_TAG = "hivemind:project", "hivemind:incomplete"
-"""Volume names cannot contain a colon."""
+"""These tags cannot collide with volume names, which contain no colon."""
 _PROJECT_OFFSET_NS, _VOLUME_OFFSET_NS = 100_000_000, 200_000_000
-"""The project comes first, so that `latest` is a volume. Both are in one second, and so in one period of `forget`."""
+"""The project's snapshot is dated first, so that `latest` selects a volume. Both are in the same second, and so in the
+same period of `forget`.
+"""
 
 
 def describe_snapshot(
@@ -27,7 +29,7 @@ def describe_snapshot(
     if name == PROJECT_TAG:
         paths, offset_ns = [f"/{PROJECT}"], _PROJECT_OFFSET_NS
     else:
-        # With the first path, `--path /volume` selects the snapshots of all versions.
+        # The first path lets `--path /volume` select the snapshots written by all Hivemind versions.
         root = DUMP if is_dump else VOLUME
         paths, offset_ns = [f"/{root}", f"/{root}s/{name}"], _VOLUME_OFFSET_NS
     return {
@@ -41,9 +43,9 @@ def describe_snapshot(
 
 
 def list_candidates(point: RecoveryPoint) -> Iterator[tuple[StoredData, dict[str, object]]]:
-    """Yield every document that a release may have written for each of a point's snapshots.
+    """Yield every document that any Hivemind version may have written for each of a point's snapshots.
 
-    The manifest has the snapshot's checksum, which identifies the right one.
+    The manifest has the snapshot's checksum, which identifies the right document.
     """
     parts = [(each.name, each.data, bool(each.dump)) for each in point.volumes if each.data.tree]
     if point.project is not None:

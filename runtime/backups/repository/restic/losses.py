@@ -1,4 +1,4 @@
-"""Finds the snapshots that have lost blobs, and the packs that held those."""
+"""Finds the restic snapshots that have lost blobs, and the packs that held those blobs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,11 @@ async def map_losses(blobs: Blobs, roots: Collection[str]) -> dict[str, frozense
 
 
 def _attribute(blobs: Blobs, roots: Collection[str], readable: set[bytes]) -> dict[str, frozenset[str]]:
-    """Visit each tree once, in post-order. Directories may be nested too deeply for recursion."""
+    """Map each root tree to the damaged packs that it needs.
+
+    Each tree is visited once, in post-order. The walk is iterative, because directories may be nested too deeply for
+    recursion.
+    """
 
     def name_packs(key: bytes) -> set[str]:
         # If the index file is lost too, the name of the pack is unknown.

@@ -1,4 +1,7 @@
-"""Packs, which hold encrypted blobs and end with a list of them, and the index files that repeat those lists."""
+"""restic's pack and index file formats.
+
+A pack holds encrypted blobs and ends with a list of them. Index files repeat those lists.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id
 
 PACK_BYTES = 16 << 20
 MAX_DATA_BYTES = 8 << 20
-"""The largest blob of data that restic expects."""
+"""The maximum size of a data blob that restic expects."""
 LENGTH_BYTES = 4
 _MAX_BLOBS = 20_000
 _PLAIN, _PACKED = struct.Struct("<BI32s"), struct.Struct("<BII32s")
@@ -27,7 +30,7 @@ _Length = Annotated[int, Meta(ge=0, lt=1 << 32)]
 
 
 class Blob(Struct, frozen=True, omit_defaults=True, gc=False):
-    """`uncompressed_length` is 0 for a blob that is not compressed."""
+    """One blob's entry in a pack. `uncompressed_length` is 0 if the blob is not compressed."""
 
     id: Id
     type: Kind
@@ -42,11 +45,11 @@ class PackList(Struct, frozen=True):
 
 
 class IndexFile(Struct, frozen=True, omit_defaults=True):
-    """An index file. restic reads only `packs`.
+    """An index file. restic itself reads only `packs`.
 
     Attributes:
         run: the point id of the backup that uploaded the packs.
-        complete: all blobs, if `packs` omits those of a damaged pack that have another copy.
+        complete: the full list of blobs, if `packs` omits blobs of a damaged pack that have another copy.
     """
 
     packs: list[PackList]
@@ -60,7 +63,7 @@ class NewPack(Struct, frozen=True):
 
 
 def make_key(kind: Kind, blob_id: str) -> bytes:
-    """A tree and a blob of data differ even if their bytes are the same."""
+    """Return a blob's index key: its id plus its kind, since a tree and a data blob can have the same bytes."""
     return bytes.fromhex(blob_id) + (b"t" if kind == "tree" else b"d")
 
 
@@ -87,7 +90,7 @@ def _encode_entry(blob: Blob) -> bytes:
 
 
 def decode_header(key: Key, sealed: bytes) -> list[Blob]:
-    """Raises Corrupt."""
+    """Decrypt and parse a pack's header into its list of blobs. Raises Corrupt."""
     plain, at, offset, blobs = key.open(sealed), 0, 0, list[Blob]()
     while at < len(plain):
         layout = _PACKED if plain[at] & _COMPRESSED else _PLAIN
@@ -100,7 +103,7 @@ def decode_header(key: Key, sealed: bytes) -> list[Blob]:
 
 
 def expand(packed: bytes, size: int, decompressor: zstandard.ZstdDecompressor) -> Iterable[bytes]:
-    """Yield the plaintext of a decrypted blob whose `uncompressed_length` is `size`. Raises Corrupt."""
+    """Yield the decompressed chunks of a decrypted blob whose `uncompressed_length` is `size`. Raises Corrupt."""
     if not size:
         yield packed
         return
@@ -116,7 +119,7 @@ def expand(packed: bytes, size: int, decompressor: zstandard.ZstdDecompressor) -
 
 
 def check_id(blob_id: str, pieces: Iterable[bytes]) -> None:
-    """Raises Corrupt."""
+    """Raise Corrupt unless the SHA-256 of the chunks equals `blob_id`."""
     checksum = hashlib.sha256()
     for piece in pieces:
         checksum.update(piece)
@@ -125,7 +128,10 @@ def check_id(blob_id: str, pieces: Iterable[bytes]) -> None:
 
 
 class PackBuilder:
-    """Collects blobs of one kind, and passes each full pack to `emit`. Only a single large blob exceeds PACK_BYTES."""
+    """Collects blobs of one kind into packs, and passes each full pack to `emit`.
+
+    A pack exceeds PACK_BYTES only if it holds a single large blob.
+    """
 
     def __init__(self, key: Key, kind: Kind, emit: Callable[[NewPack], object]) -> None:
         self._key, self._kind, self._emit = key, kind, emit

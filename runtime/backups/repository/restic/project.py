@@ -1,4 +1,7 @@
-"""Turns the files of a compose project into blobs. They contain secrets, so they never touch a disk unencrypted."""
+"""Converts the files of a compose project into restic blobs.
+
+The files contain secrets, so they are never written to disk unencrypted.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ _FILE_MODE, _DIRECTORY_MODE = 0o600, TYPES[stat.S_IFDIR][1] | 0o700
 
 
 def write_project(point_id: str, files: Mapping[str, bytes], writer: BlobWriter) -> Pass:
-    """Write the directory PROJECT, which only its owner can read. `files` has the contents by relative path."""
+    """Write the files as the directory PROJECT, readable only by its owner. `files` maps relative paths to contents."""
     below_root = {f"{PROJECT}/{path}": content for path, content in files.items()}
     root = _write_directory(below_root, format_point_time(point_id), writer)
     writer.flush()

@@ -1,4 +1,8 @@
-"""Deletes the packs that no snapshot or recovery point needs. The package's docstring says why that is safe."""
+"""Garbage-collects a restic repository: deletes the packs that no snapshot or recovery point needs.
+
+A pack is first marked, and is deleted only if a later listing shows that no needed blob depends on it. The package's
+docstring explains why this is safe against concurrent backups.
+"""
 
 from __future__ import annotations
 
@@ -16,22 +20,23 @@ from runtime.volumes.backups.retries import tolerate_refusal
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 
 MAX_SMALL_PACKS = 20
-"""Each backup adds small packs, and each costs a restore a request."""
+"""Above this number, small packs are merged. Each backup adds some, and each one costs a restore an extra request."""
 _SMALL_BYTES = PACK_BYTES // 4
 _REPACKED_AT_ONCE = 64
-"""This bounds the space that a prune needs before it frees any."""
+"""The number of packs to repack in one batch. This bounds the space that a prune needs before it frees any."""
 
 
 class Pruner:
     """One prune of a stack's restic repository. Methods raise StoreError.
 
     Attributes:
-        blocker: the damage that hides which blobs are needed, so that no pack may be deleted; "" if there is none.
-        is_whole: whether `prune` has found all needed blobs in usable packs.
+        blocker: describes damage that hides which blobs are needed, so that no pack may be deleted; "" if there is
+            none.
+        is_whole: whether `prune` found all needed blobs in usable packs.
 
     Args:
-        list_points: lists the stack's recovery points anew, and raises if any manifest is damaged.
-        run: a point id for the packs that have lost their index file, so that `is_resumable` can spare them.
+        list_points: returns a fresh list of the stack's recovery points, and raises if any manifest is damaged.
+        run: the point id to assign to packs that have lost their index file, so that `is_resumable` can spare them.
     """
 
     def __init__(self, blobs: Blobs, list_points: Callable[[], Awaitable[list[RecoveryPoint]]], run: str) -> None:
@@ -45,9 +50,10 @@ class Pruner:
         return self._blobs.pack_sizes
 
     async def check_whole(self, point: RecoveryPoint) -> None:
-        """Raise RepositoryDamaged if a point lacks data, as far as listings and marks show.
+        """Raise RepositoryDamaged if the listings and marks show that a recovery point is missing data.
 
-        Its manifest must have existed when the blobs were opened. If this returns, no prune deletes its data.
+        The point's manifest must have existed when the blobs were opened. If this returns, no prune will delete the
+        point's data.
         """
         await self._adopt()
         await self._require(_list_trees([point]))
@@ -64,12 +70,13 @@ class Pruner:
         is_resumable: Callable[[str], bool],
         is_held: Callable[[str], bool],
     ) -> None:
-        """Delete what neither `kept`, a listed point nor a snapshot needs, and replace damaged packs.
+        """Delete the packs that no snapshot, listed point or `kept` point needs, and replace damaged packs.
 
         Args:
-            is_released: whether the unused packs of the backup with a point id may go. Repacked ones have "".
-            is_resumable: whether they stay for the next attempt.
-            is_held: whether its packs must stay as they are, even if they are damaged.
+            is_released: given a backup's point id, whether its unused packs may be deleted. Repacked packs have the id
+                "".
+            is_resumable: whether that backup's unused packs are kept for the next attempt.
+            is_held: whether that backup's packs must be left unchanged, even if they are damaged.
         """
         self._kept, self._is_held = kept, is_held
         await self._store.clear()
@@ -80,7 +87,7 @@ class Pruner:
         packs = [each for each in self._blobs.index.list_packs() if each.is_sound and not self.blocker]
         packs = [each for each in packs if is_released(each.run) and not is_held(each.run)]
         spared = {each for each in packs if each.run and is_resumable(each.run)}
-        # The remains of failed backups may be what has filled the target.
+        # The leftovers of failed backups may be the reason that the target is full.
         remains = sum(each.size_bytes for each in spared if not survey.weights[each])
         if remains and not await self._store.has_room(min(remains, PACK_BYTES)):
             spared = set()
@@ -93,7 +100,7 @@ class Pruner:
             await self._hide_damaged_copies()
 
     async def repair_index(self) -> None:
-        """Make restic's index lead to the intact copies, as `prune` does, but without deleting any pack."""
+        """Make restic's index point at the intact copies of blobs, as `prune` does, but without deleting any pack."""
         if problem := await self._store.explain_lock(exclusive_only=False):
             raise StoreError(problem)
         await self._blobs.adopt(self._run)
@@ -101,15 +108,15 @@ class Pruner:
         await self._hide_damaged_copies()
 
     async def _adopt(self) -> None:
-        # On a full target, the prune must go on. A pack without an index file never counts as a copy.
+        # The prune must continue even on a full target. A pack without an index file never counts as a copy.
         with tolerate_refusal(str(self._store)):
             await self._blobs.adopt(self._run)
 
     async def _hide_damaged_copies(self) -> None:
-        """Remove the blobs that have a good copy from restic's index of each damaged pack that has to stay.
+        """For each damaged pack that must be kept, remove the blobs that have a good copy from restic's index.
 
-        `restic restore` tries only one copy of a data blob, so it could otherwise fail for intact points too. It tries
-        every copy of a tree, but first retries a missing or truncated pack, for each directory.
+        `restic restore` tries only one copy of a data blob, so it could otherwise fail even for intact points. It tries
+        every copy of a tree, but first retries a missing or truncated pack, once for each directory.
         """
         blobs, store = self._blobs, self._store
         unsound = (each for each in blobs.index.list_packs() if not each.is_sound)
@@ -132,7 +139,7 @@ class Pruner:
             complete = file.complete or file.packs
             narrowed = [left for listed in complete if (left := await run_blocking(narrow, listed)).blobs]
             if narrowed != file.packs:
-                # If a missing pack returns, backups must not rely on blobs that restic cannot find.
+                # If a missing pack reappears, backups must not rely on blobs that restic cannot find.
                 await run_each(store.mark, {each.id for each in complete if each.id in damaged} - blobs.marks)
                 await store.add(INDEX, await run_blocking(store.key.seal_json, IndexFile(narrowed, file.run, complete)))
                 await store.remove_many(INDEX, [name])
@@ -142,7 +149,7 @@ class Pruner:
             await run_each(rewrite, sorted(names & sizes.keys()), 2)
 
     async def _require_all(self) -> None:
-        """Add what the present snapshots and manifests need, and then refresh the index."""
+        """Refresh the index, and mark everything that the current snapshots and manifests refer to as needed."""
         names = await self._store.list_sizes(SNAPSHOTS)
         points = [*self._kept, *await self._list_points()]
         trees, known = _list_trees(points), _list_snapshots(points)
@@ -168,14 +175,17 @@ class Pruner:
         self.blocker = f"{damage}; no data in {self._store} is deleted until it is readable, or its point is deleted"
 
     async def _repack(self, packs: Collection[Pack]) -> None:
-        """The copies come first, so that an interruption or a full target leaves no needed blob in a marked pack."""
+        """Copy the needed blobs out of these packs, and then delete the packs.
+
+        The copies are made first, so that an interruption or a full target leaves no needed blob in a marked pack.
+        """
         for pack in packs:
             pack.is_marked = True
         await self._blobs.copy((await run_blocking(self._blobs.index.survey)).endangered, "")
         await self._remove(packs)
 
     async def _remove(self, unwanted: Collection[Pack]) -> None:
-        """Delete these packs, and those that were marked before, unless they have the only copy of a needed blob."""
+        """Delete these packs and all previously marked packs, unless they hold the only copy of a needed blob."""
         blobs, packs = self._blobs, self._blobs.index.list_packs()
         truncated = [each for each in packs if each.stored_bytes not in (None, each.size_bytes)]
         new = {each.id for each in (*unwanted, *truncated)} - blobs.marks
@@ -183,9 +193,9 @@ class Pruner:
         if not marked and not any(each.index_files and each.stored_bytes is None for each in packs):
             return
         await run_each(self._store.mark, sorted(new))
-        # Only what is listed after a mark says whether its pack may go.
+        # Only a listing taken after a pack was marked can show that the pack may be deleted.
         await self._require_all()
-        # Unused packs go first, since the copies need room.
+        # Delete unused packs first, since the copies need free space.
         await self._delete(marked, survey := await run_blocking(blobs.index.survey))
         if survey.endangered:
             await self._delete(marked, await blobs.secure(""))

@@ -1,4 +1,7 @@
-"""Reads a snapshot in order, while its next blobs are downloaded. The iterators block, and raise StoreError."""
+"""Reads a restic snapshot in order, as entries, a tar or a dump, while prefetching the next blobs.
+
+The iterators block, and raise StoreError.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ _BATCH_ITEMS = 2000
 
 
 class Chunk(NamedTuple):
-    """`size` bytes of a file from the offset `at`. Without a `place`, they are a hole, or else lost."""
+    """A range of `size` bytes of a file, at the offset `at`. Without a `place`, it is either a hole or lost data."""
 
     at: int
     size: int
@@ -41,11 +44,11 @@ class Chunk(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """A file or directory with a `path` such as `./a/b`.
+    """A file or directory in a snapshot, with a `path` such as `./a/b`.
 
     Attributes:
-        first: for a hard link, the path under which the file was read.
-        is_lost: whether the list of the directory's files cannot be read.
+        first: for a hard link, the path under which the file first appeared.
+        is_lost: whether the directory's listing cannot be read.
     """
 
     path: str
@@ -56,13 +59,16 @@ class Entry(NamedTuple):
 
 
 Item = tuple[Entry | Chunk, bytes]
-"""An entry is followed by its chunks. A chunk has its data, unless it is a hole or lost."""
+"""An item of the output stream, in which each entry is followed by its chunks. A chunk has its data, unless it is a
+hole or lost.
+"""
 
 
 def walk_tree(blobs: Blobs, root: str, only: str | None = None) -> Iterator[tuple[str, Node, bool | None]]:
-    """Yield each path with its node, and whether it is a lost directory. Each directory comes again last, with None.
+    """Walk a snapshot depth-first, yielding (path, node, whether it is an unreadable directory).
 
-    With `only`, yield nothing but that path, what is below it, and its parents. Raises RepositoryDamaged.
+    Each directory is yielded a second time after its contents, with None as the flag. With `only`, yield just that
+    path, its parents and its contents. Raises RepositoryDamaged.
     """
     invalid = f"a snapshot in {blobs.store} is invalid"
     try:
@@ -97,7 +103,7 @@ def walk_tree(blobs: Blobs, root: str, only: str | None = None) -> Iterator[tupl
         if not folders or following is None:
             return
         node, name = following, unquote_name(following.name)
-        # With a repeated name, a file could be written through a symbolic link.
+        # A duplicate name would allow a file to be written through a symbolic link.
         if name <= names[-1] or name in (b".", b"..") or b"/" in name or b"\0" in name:
             raise RepositoryDamaged(f"{invalid}: it has the name {name!r:.200}")
         path, names[-1] = f"{folders[-1][0]}/{name.decode('utf-8', 'surrogateescape')}", name
@@ -121,7 +127,7 @@ def _list_causes(blobs: Blobs) -> str:
 
 
 def _list_chunks(blobs: Blobs, node: Node, located: Mapping[str, Place]) -> list[Chunk]:
-    """Return the chunks of a file. Blobs that `located` lacks are looked up one by one."""
+    """Return the chunks of a file. Blobs that are not in `located` are looked up individually."""
     chunks, at = list[Chunk](), 0
     for blob_id in node.content or ():
         place = located.get(blob_id) or next(iter(blobs.locate(make_key("data", blob_id))), None)
@@ -141,20 +147,20 @@ def _locate_contents(blobs: Blobs, nodes: Iterable[Node]) -> dict[str, Place]:
 
 
 def measure_file(blobs: Blobs, node: Node) -> int:
-    """Return the bytes that a restore of a file writes. A small file counts in full, which needs no index."""
+    """Return how many bytes restoring a file writes. A small file counts in full, which avoids an index lookup."""
     if node.size < tar_writer.LEAST_HOLES_BYTES:
         return node.size
     return sum(each.size for each in _list_chunks(blobs, node, _locate_contents(blobs, [node])) if each.place)
 
 
 def measure_tree(blobs: Blobs, data: StoredData) -> int:
-    """Return the bytes that a restore writes. Manifests of version 0.7.0 may declare less for sparse files."""
+    """Return how many bytes restoring a snapshot writes. Manifests of version 0.7.0 may understate sparse files."""
     nodes = _walk_links(blobs, data.tree, None)
     return sum(measure_file(blobs, node) for _, node, first, _ in nodes if node.type == "file" and not first)
 
 
 def _walk_links(blobs: Blobs, root: str, only: str | None) -> Iterator[tuple[str, Node, str, bool]]:
-    """Yield the fields of each `Entry`, except for its chunks."""
+    """Walk a snapshot and detect hard links, yielding the fields of each `Entry` except its chunks."""
     firsts: dict[tuple[str, int, int], str] = {}
     for path, node, is_lost in walk_tree(blobs, root, only):
         if is_lost is not None:
@@ -192,7 +198,7 @@ class _Damage:
 
 
 def check_presence(blobs: Blobs, data: StoredData) -> None:
-    """Raise FilesDamaged unless the listings have all data of a snapshot."""
+    """Raise FilesDamaged unless all of a snapshot's data appears in the repository's listings."""
     damage = _Damage([])
     for entry in list_entries(blobs, data):
         damage.check(entry, is_read=True)
@@ -203,7 +209,7 @@ def check_presence(blobs: Blobs, data: StoredData) -> None:
 
 
 async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None:
-    """Raise RepositoryDamaged for damage that `read_items` can do without, but restic cannot."""
+    """Raise RepositoryDamaged for damage that `read_items` can tolerate, but restic itself cannot."""
     await blobs.store.check_files(snapshots)
     for data in snapshots.values():
         with suppress(Corrupt):
@@ -240,7 +246,7 @@ async def verify_packs(blobs: Blobs, names: Collection[str]) -> None:
 
 @dataclass
 class _Batch:
-    """Without items, it is the last one."""
+    """A batch of items whose blobs are downloaded together. An empty batch marks the end."""
 
     items: list[Entry | Chunk] = field(default_factory=list)
     found: dict[bytes, tuple[Place, bytes]] = field(default_factory=dict)
@@ -265,10 +271,10 @@ async def read_items(
     progress: Callable[[int], object] | None = None,
     lost: list[str] | None = None,
 ) -> AsyncIterator[Iterator[Item]]:
-    """Yield the entries and their data.
+    """Yield an iterator over the entries and their data, prefetching the blobs.
 
-    With a list for the `lost` paths, damage is passed over. Otherwise nothing is yielded from the first damage on, and
-    FilesDamaged is raised once the rest has been checked.
+    If `lost` is a list, damage is skipped and the affected paths are appended to it. Otherwise nothing is yielded from
+    the first damage on, and FilesDamaged is raised once the rest has been checked.
     """
     items = (item for entry in entries for item in (entry, *entry.chunks))
     send, receive = trio.open_memory_channel[_Batch](_BATCHES_AHEAD)
@@ -325,7 +331,7 @@ def _fill_in(chunk: Chunk, data: bytes) -> Iterator[bytes]:
 
 
 def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
-    """Yield the output of a dump's command."""
+    """Yield the content of a dump's snapshot, which is the original output of the dump command."""
     for item, data in items:
         if isinstance(item, Chunk):
             yield from _fill_in(item, data)
@@ -334,7 +340,7 @@ def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
 
 
 def encode_tar(items: Iterable[Item]) -> Iterator[bytes]:
-    """Yield the tar that `tar_writer` would have written."""
+    """Yield the items as a tar archive, identical to the one that `tar_writer` would have written."""
     padding, parts, number = 0, tar_writer.Parts(), 0
     for item, data in items:
         if isinstance(item, Chunk):
@@ -372,7 +378,7 @@ def _encode_headers(entry: Entry, parts: tar_writer.Parts, number: int) -> bytes
     elif node.type == "symlink":
         member.linkname = node.target
     else:
-        # Linux's encoding, also where an export runs on another system.
+        # Use Linux's device number encoding, even if an export runs on another system.
         member.devmajor = node.device >> 8 & 0xFFF | node.device >> 32 & ~0xFFF
         member.devminor = node.device & 0xFF | node.device >> 12 & 0xFFFFFF00
     return tar_writer.encode_member(member)

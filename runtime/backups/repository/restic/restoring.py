@@ -1,4 +1,4 @@
-"""Writes a snapshot to a directory. After an interruption, it downloads only the blocks that are not there yet."""
+"""Restores a restic snapshot to a directory. After an interruption, it downloads only the missing blocks."""
 
 from __future__ import annotations
 
@@ -22,11 +22,14 @@ from runtime.volumes.attributes import set_attributes
 from runtime.volumes.backups.store import StoreError
 
 _MARKER = ".hivemind-restoring-"
-"""With the id of the tree, the name of an empty file. While it exists, nothing else has written to the directory."""
+"""The name prefix of the empty file that marks a restore in progress, followed by the tree's id.
+
+While that file exists, nothing else has written to the directory.
+"""
 
 
 def is_resumable(directory: Path) -> bool:
-    """Return whether a restore into the directory was interrupted. It blocks."""
+    """Return whether the directory holds an interrupted restore. Blocks."""
     with suppress(OSError), os.scandir(directory) as entries:
         return any(each.name.startswith(_MARKER) for each in entries)
     return False
@@ -35,7 +38,10 @@ def is_resumable(directory: Path) -> bool:
 async def restore_snapshot(
     blobs: Blobs, data: StoredData, directory: Path, progress: Callable[[int], object] | None, lost: list[str] | None
 ) -> None:
-    """Fill a directory that is empty, or has an interrupted restore of the same data. Raises StoreError and OSError."""
+    """Restore a snapshot into a directory that is empty or holds an interrupted restore of the same data.
+
+    Raises StoreError and OSError.
+    """
     marker = directory / (_MARKER + data.tree)
     writer = _Writer(str(directory), blobs.index, is_resumed=await run_blocking(_begin, marker))
     entries = list_entries(blobs, data)
@@ -57,23 +63,30 @@ def _begin(marker: Path) -> bool:
 
 
 class _Writer:
-    """The methods block. Paths lead through no link, because `walk_tree` yields no name twice."""
+    """Writes a snapshot's entries to disk. The methods block.
+
+    No path can lead through a symlink, because `walk_tree` never yields a name twice.
+    """
 
     def __init__(self, root: str, index: Index, *, is_resumed: bool) -> None:
         self._root, self._is_resumed = root, is_resumed
         self._is_root = os.geteuid() == 0
         self._index = index
         self._folders: list[tuple[int, int]] = []
-        """Where the index has spooled the path and the node of each directory."""
+        """The position in the index's spool file of each directory's path and node."""
         self._creator: tuple[int, int] | None = None
-        """The owner and group that new files get. All directories inherit what decides that from the root."""
+        """The owner and group that new files get. This is the same in all directories, which inherit it from the
+        root.
+        """
 
     def skip_present(self, entries: Iterable[Entry], progress: Callable[[int], object] | None) -> Iterator[Entry]:
-        """Leave out the chunks that are on the disk. They are compared, since a power cut may have lost any."""
+        """Filter out the chunks that are already on disk. Their hashes are checked, since a power cut may have lost
+        any.
+        """
         for entry in entries:
             lacking = entry.chunks
             if self._is_resumed and lacking:
-                # Usually the file is not there yet. Any other error comes again when it is written.
+                # Usually the file does not exist yet. Any other error will recur when the file is written.
                 with suppress(OSError), open(self._root + entry.path[1:], "rb", buffering=0) as file:
                     lacking = [each for each in entry.chunks if not _is_present(file.fileno(), each, progress)]
             yield entry if lacking is entry.chunks else entry._replace(chunks=lacking)
@@ -103,7 +116,7 @@ class _Writer:
             self._finish_file(*current, end)
 
     def _create(self, entry: Entry) -> int | None:
-        """Return the descriptor of a regular file, whose contents follow."""
+        """Create an entry on disk. For a regular file, return the descriptor to write its contents to."""
         path, node = self._root + entry.path[1:], entry.node
         if node.type == "dir":
             record = msgspec.msgpack.encode((os.fsencode(path), node))
@@ -144,7 +157,7 @@ class _Writer:
             os.close(descriptor)
 
     def finish_folders(self) -> None:
-        """Directories get their metadata last, since it would affect the files in them."""
+        """Set the directories' metadata. This is done last, since it would affect the files in them."""
         for place in reversed(self._folders):
             trio.from_thread.check_cancelled()
             path, node = msgspec.msgpack.decode(self._index.read_spooled(*place), type=tuple[bytes, Node])

@@ -1,4 +1,8 @@
-"""The objects of one restic repository. Beside restic's own folders, it has `marks`, whose objects are empty."""
+"""Reads and writes the objects of one restic repository.
+
+In addition to restic's own folders there is `marks`, whose empty objects flag packs and index files that backups must
+not rely on.
+"""
 
 from __future__ import annotations
 
@@ -39,18 +43,18 @@ _ID = re.compile(r"[0-9a-f]{64}")
 _MAX_SMALL_BYTES = 1 << 16
 _SALVAGE_BYTES, _MAX_FAILED_READS = 64 << 10, 4
 _STALE_LOCK_S = 1800.0
-"""restic renews its locks every five minutes, and calls them stale after this long."""
+"""restic renews its locks every five minutes, and considers them stale after this long."""
 
 
 class Snapshot(Struct, frozen=True):
     tree: Id
     tags: list[str] | None = None
     original: str | None = None
-    """Set by restic when a person changes or copies the snapshot, as with `restic tag`."""
+    """Set by restic when a user changes or copies the snapshot, as with `restic tag`."""
 
     @property
     def run(self) -> str:
-        """The id of the recovery point that it was written for; "" if a person has made it with restic."""
+        """The id of the recovery point that the snapshot belongs to, or "" if a user made it with restic."""
         return next((each for each in self.tags or () if re.fullmatch(POINT_ID, each)), "")
 
 
@@ -75,12 +79,13 @@ async def run_each(
 
 
 class ResticStore:
-    """All methods raise StoreError.
+    """The object storage of one restic repository. All methods raise StoreError.
 
     Args:
-        path: the repository's folder in `location`. With `secret`, it determines the key.
-        check: raises StoreError unless the location has the right repository. Without it, the store is read-only.
-        cache: a directory for the saved index, and for copies of index files and trees. It hides damage to those.
+        path: the repository's folder in `location`. The key is derived from it and `secret`.
+        check: raises StoreError unless the location holds the right repository. Without it, the store is read-only.
+        cache: a directory for the saved index, and for copies of index files and trees. The cache hides damage to the
+            originals.
     """
 
     def __init__(
@@ -112,9 +117,9 @@ class ResticStore:
         return {sys.intern(name): size for name, size in sizes if _ID.fullmatch(name)}
 
     async def read(self, folder: str, name: str, start: int = 0, size: int = _MAX_SMALL_BYTES) -> bytes:
-        """Return a range of an object. Raises ObjectMissing.
+        """Return a byte range of an object. Raises ObjectMissing.
 
-        Unreadable parts are zeroed or cut off. Callers authenticate all data, so they handle that as corruption.
+        Unreadable parts are zeroed or cut off. Callers authenticate all data, so they treat that as corruption.
         """
         read = partial(self._location.open(self._path, _locate(folder, name)).read_range, name)
         try:
@@ -124,7 +129,7 @@ class ResticStore:
         return await _read_around_errors(read, start, size) if folder == DATA and size > _SALVAGE_BYTES else b""
 
     async def read_cached(self, folder: str, name: str, size: int) -> bytes:
-        """Return a whole object. Raises ObjectMissing."""
+        """Return a whole object, from the local cache if possible. Raises ObjectMissing."""
         if self.cache is None:
             return await self.read(folder, name, 0, size)
         if (data := await trio.to_thread.run_sync(_read_copy, self.cache / name)) is None:
@@ -140,7 +145,7 @@ class ResticStore:
             await trio.to_thread.run_sync(_remove_copies, self.cache, kept)
 
     async def prepare(self) -> None:
-        """Check the location and create the folder, once. Every write begins with this."""
+        """Check the location and create the folder, once. Every write calls this first."""
         if self._check is None:
             raise StoreError(f"{self} is read-only for this cluster")
         if not self._is_prepared:
@@ -156,13 +161,13 @@ class ResticStore:
         await store.put(name, data)
 
     async def add(self, folder: str, data: bytes) -> str:
-        """Store an object under its id, and return that."""
+        """Store an object under its content hash, and return that id."""
         name = await trio.to_thread.run_sync(compute_id, data) if len(data) > _MAX_SMALL_BYTES else compute_id(data)
         await self._put(_locate(folder, name), name, data)
         return name
 
     async def mark(self, name: str) -> None:
-        """Record for good that no backup may rely on a pack or an index file."""
+        """Permanently record that no backup may rely on a pack or an index file."""
         await self._put(MARKS, name, b"")
 
     async def remove_many(self, folder: str, names: Sequence[str]) -> None:
@@ -172,7 +177,7 @@ class ResticStore:
             await self._location.open(self._path, folder).remove_many(paths)
 
     async def clear(self) -> None:
-        """Remove the remains of interrupted writes."""
+        """Remove the leftovers of interrupted writes."""
         await self.prepare()
         await self._location.open(self._path).clear_nested()
 
@@ -190,7 +195,7 @@ class ResticStore:
         return True
 
     async def initialize(self, passkey: Passkey | None) -> None:
-        """Write what restic needs to open the repository, unless it is there and intact."""
+        """Write the config and key file that restic needs to open the repository, unless they are already intact."""
         await self.prepare()
         await self._provide("", _CONFIG, self.key.encode_config())
         if passkey is not None:
@@ -229,7 +234,7 @@ class ResticStore:
     def encode_snapshot(
         self, stack: str, point_id: str, volume: str, tree: str, *, is_dump: bool, is_incomplete: bool = False
     ) -> bytes:
-        """Return a snapshot file. It is deterministic, so a lost snapshot can be written again from its manifest."""
+        """Encode a snapshot file deterministically, so that a lost snapshot can be recreated from its manifest."""
         document = describe_snapshot(stack, point_id, volume, tree, is_dump=is_dump, is_incomplete=is_incomplete)
         return self.key.seal_repeatably(document)
 
@@ -242,14 +247,14 @@ class ResticStore:
                     await self.add(SNAPSHOTS, sealed)
 
     async def read_snapshot(self, name: str) -> Snapshot | None:
-        """Return None for one that is gone or damaged."""
+        """Read a snapshot file, or return None if it is missing or damaged."""
         try:
             return self.key.open_json(await self.read(SNAPSHOTS, name, size=1 << 22), Snapshot)
         except (ObjectMissing, Corrupt):
             return None
 
     async def explain_lock(self, *, exclusive_only: bool) -> str:
-        """Return which lock a run of restic has on the repository; "" if none."""
+        """Return a message if a restic process holds a lock on the repository, otherwise ""."""
         for name in await self.list_sizes(_LOCKS):
             # restic also ignores locks that it cannot read.
             with suppress(ObjectMissing, Corrupt):
@@ -260,7 +265,7 @@ class ResticStore:
 
 
 async def _read_around_errors(read: Callable[[int, int], Awaitable[bytes]], start: int, size: int) -> bytes:
-    """Read a range in small parts, so that a bad sector costs only the blobs near it."""
+    """Read a range in small chunks, so that a bad sector loses only the blobs near it."""
     data, failures = bytearray(), 0
     for offset in range(0, size, _SALVAGE_BYTES):
         length = min(_SALVAGE_BYTES, size - offset)

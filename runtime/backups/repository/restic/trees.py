@@ -1,6 +1,6 @@
-"""Trees, each of which lists one directory as JSON, sorted by the bytes of the names.
+"""restic's tree format: each tree lists one directory as JSON, sorted by the bytes of the names.
 
-We write one entry per line, so that a directory with a million files is read without holding all of them in memory.
+We write one entry per line, so that a directory with a million files can be read without holding them all in memory.
 """
 
 from __future__ import annotations
@@ -23,7 +23,9 @@ from runtime.volumes.thread_streams import open_pieces
 
 T = TypeVar("T")
 VOLUME, DUMP = "volume", "dump"
-"""The one entry of a snapshot's root. restic keeps no owner and mode for the root itself."""
+"""The name of the single entry in a snapshot's root. It exists because restic stores no owner or mode for the root
+itself.
+"""
 TYPES = {
     stat.S_IFREG: ("file", 0),
     stat.S_IFDIR: ("dir", 1 << 31),
@@ -32,7 +34,7 @@ TYPES = {
     stat.S_IFBLK: ("dev", 1 << 26),
     stat.S_IFCHR: ("chardev", 1 << 26 | 1 << 21),
 }
-"""restic's name of each type, and its bits in Go's `FileMode`."""
+"""Maps each file type to restic's name for it and its bits in Go's `FileMode`."""
 FORMATS = {name: number for number, (name, _) in TYPES.items()}
 _PERMISSION_BITS = 0o777
 _SPECIAL_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_ISVTX, 1 << 20))
@@ -48,7 +50,7 @@ _Number = Annotated[int, Meta(ge=0)]
 
 
 class Attribute(Struct, frozen=True, omit_defaults=True, gc=False):
-    """restic has no place for a name that is not UTF-8, and ignores `name_raw`."""
+    """An extended attribute. `name_raw` holds a name that is not UTF-8, which restic does not support and ignores."""
 
     name: str
     value: bytes | None
@@ -85,7 +87,7 @@ class Node(Struct, omit_defaults=True, gc=False):
 
     @property
     def mtime_ns(self) -> int:
-        """Raises ValueError."""
+        """The modification time in nanoseconds. Raises ValueError if `mtime` is invalid."""
         return _parse_second(self.mtime[:19]) * 10**9 + int(self.mtime[20:29])
 
     @property
@@ -109,7 +111,7 @@ def _decode(name: bytes) -> str:
 
 
 def _split_text(text: str) -> tuple[str, bytes]:
-    """Return a name as Unicode, and also its bytes if they are not UTF-8."""
+    """Return a name as valid Unicode, together with its raw bytes if they are not UTF-8."""
     raw = os.fsencode(text)
     valid = raw.decode(errors="replace")
     return valid, b"" if valid.encode() == raw else raw
@@ -138,7 +140,7 @@ def format_time(time_ns: int) -> str:
 
 
 def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, bytes], target: str) -> Node:
-    """Return a node without contents. It has no access time, which would change the tree at each backup."""
+    """Build a file's node, without its contents. The real access time is not stored, as it changes with each backup."""
     (kind, mode), mtime = TYPES[stat.S_IFMT(status.st_mode)], format_time(status.st_mtime_ns)
     mode |= status.st_mode & 0o777
     if status.st_mode & 0o7000:
@@ -168,7 +170,7 @@ def is_unchanged(node: Node, status: os.stat_result) -> bool:
 
 
 def split_nodes(items: Iterable[T], get_node: Callable[[T], Node]) -> Iterator[list[T]]:
-    """Yield batches whose blobs are looked up with one query. A large file ends its batch, which bounds the memory."""
+    """Group items into batches whose blobs are looked up in one query. A large file ends its batch, to bound memory."""
     batch, weight = list[T](), 0
     for item in items:
         batch.append(item)
@@ -180,7 +182,7 @@ def split_nodes(items: Iterable[T], get_node: Callable[[T], Node]) -> Iterator[l
 
 
 class TreeBuilder:
-    """Encodes the nodes of one directory. A large one is compressed as it grows."""
+    """Encodes the nodes of one directory as a tree. A large tree is compressed incrementally."""
 
     def __init__(self) -> None:
         self._plain, self._separator, self._size = bytearray(_START), b"", 0
@@ -201,7 +203,7 @@ class TreeBuilder:
         return plain
 
     def finish(self, compressor: zstandard.ZstdCompressor) -> tuple[str, bytes, int]:
-        """Return the tree's id, its compressed form, and its size."""
+        """Return the tree's id, its compressed form, and its uncompressed size."""
         self._plain += _END
         if self._stream is None:
             packed = compressor.compress(self._take())
@@ -211,11 +213,11 @@ class TreeBuilder:
 
 
 def decode_tree(pieces: Iterable[bytes]) -> Iterator[Node]:
-    """Raises Corrupt."""
+    """Yield the nodes of a tree from its plaintext chunks. Raises Corrupt."""
     plain = open_pieces(pieces)
     try:
         if (first := plain.readline()) != _START:
-            # restic has written it.
+            # This tree was written by restic itself.
             yield from msgspec.json.decode(first + plain.read(), type=_Tree).nodes or ()
             return
         while lines := plain.readlines(_DECODED_BYTES):

@@ -1,7 +1,8 @@
-"""Turns a directory into blobs, while programs change it. It blocks, so call it in a worker thread.
+"""Converts a directory into restic blobs, even while programs are changing it.
 
-Files are cut at fixed offsets. That finds the changed pages of a database, and files that were moved or copied, but not
-data that has shifted within a file.
+The code blocks, so call it in a worker thread. Files are split at fixed offsets rather than by content. That
+deduplicates the unchanged pages of a database, and files that were moved or copied, but not data that has shifted
+within a file.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from runtime.volumes.tar_writer import FileReader, TreeWalker, find_parts, is_sp
 
 BLOCK_BYTES, PAGED_BLOCK_BYTES = 1 << 20, 32 << 10
 _MAX_BLOCKS = 1 << 16
-"""Larger files get larger blocks, because each block is an entry of the index and of its directory."""
+"""Larger files get larger blocks, because each block needs an entry in the index and in its directory's tree."""
 _PAGE_BYTES, _SECTOR_BYTES = 4096, 512
 _SQLITE_MAGIC = b"SQLite format 3\0"
 _HOLE_BYTES = 512 << 10
@@ -41,7 +42,7 @@ _HOLE_BYTES = 512 << 10
 
 
 def choose_block_bytes(size: int, file: FileReader) -> int:
-    """Databases and disk images consist of pages, which change one by one."""
+    """Return the block size for a file. Databases and disk images get small blocks, as their pages change singly."""
     is_paged = size > PAGED_BLOCK_BYTES and (
         not size % _PAGE_BYTES or (not size % _SECTOR_BYTES and file.read(0, len(_SQLITE_MAGIC)) == _SQLITE_MAGIC)
     )
@@ -60,11 +61,11 @@ def _split_hole(size: int) -> Iterator[int]:
 
 
 class BlobWriter:
-    """Packs the blobs that the repository lacks.
+    """Deduplicates blobs against the repository, and collects the new ones into packs.
 
     Attributes:
-        pending: the keys of those that are packed, but not yet in the index.
-        has_repaired: whether any of them was stored before, in a pack that is lost or marked.
+        pending: the keys of the blobs that are packed, but not yet in the index.
+        has_repaired: whether any new blob had been stored before, in a pack that is now lost or marked.
     """
 
     def __init__(self, blobs: Blobs, emit: Callable[[NewPack], object], *, is_frozen: bool = False) -> None:
@@ -88,7 +89,9 @@ class BlobWriter:
         return places[0].pack.is_usable
 
     def has_all(self, blob_ids: list[str]) -> bool:
-        """Check many data blobs with one query. After False, only `has` can tell."""
+        """Return whether all these data blobs are stored, using one query. False is inconclusive; `has` then
+        decides.
+        """
         packs = self._index.find_packs(blob_ids)
         return packs is not None and all(each.is_usable for each in packs) and self._blobs.doubtful.isdisjoint(packs)
 
@@ -120,8 +123,8 @@ class Pass(Struct, frozen=True, kw_only=True):
     """The result of reading a directory once.
 
     Attributes:
-        settled_s: the times of a file prove that it is unchanged only if its ctime is earlier.
-        is_local: whether this backup has made it, and so has all of its blobs.
+        settled_s: a file's timestamps prove that it is unchanged only if its ctime is earlier than this.
+        is_local: whether this backup made the pass, so that all its blobs are known to be stored.
     """
 
     tree: str
@@ -133,15 +136,15 @@ class Pass(Struct, frozen=True, kw_only=True):
 
 
 _Earlier = tuple[bytes, Node, bool]
-"""An entry of the previous pass: its name, its node, and whether its blobs are known to be stored."""
+"""An entry from the previous pass: its name, its node, and whether its blobs are known to be stored."""
 
 
 class _Folder:
     """A directory whose entries are being added.
 
     Attributes:
-        earlier: its entries in the previous pass, in order.
-        subtree: the previous tree of the subdirectory that is visited next.
+        earlier: the directory's entries from the previous pass, in order.
+        subtree: the previous pass's tree for the subdirectory that is visited next.
     """
 
     def __init__(self, node: Node | None, earlier: Iterator[_Earlier]) -> None:
@@ -150,11 +153,12 @@ class _Folder:
 
 
 class DirectoryWriter(TreeWalker):
-    """Reads the directory `root` once.
+    """Runs one backup pass over the directory `root`, writing its files and trees as blobs.
 
     Args:
-        digest_key: a random secret. Without a processor's help, SHA-256 would be most of a freeze. So a pass with the
-            network remembers the blocks of recently changed files by their Poly1305, and a frozen one looks them up.
+        digest_key: a random Poly1305 key. Without hardware acceleration, SHA-256 would take up most of a freeze. An
+            unfrozen pass therefore records the blocks of recently changed files by their faster Poly1305 digest, and a
+            frozen pass looks them up.
     """
 
     _order = staticmethod(os.fsencode)
@@ -183,7 +187,7 @@ class DirectoryWriter(TreeWalker):
         self._size_bytes = 0
 
     def write_all(self) -> Pass:
-        """Raises OSError with the name of the file, and StoreError."""
+        """Run the pass and return its result. Raises StoreError, or OSError with the file's name."""
         warning = self.walk()
         self._close_folders(1)
         tree = self._writer.add_tree(self._folders[0].tree)
@@ -218,7 +222,7 @@ class DirectoryWriter(TreeWalker):
             self._folders[-1].tree.add(folder.node)
 
     def _select(self, parent: str, names: list[str]) -> Iterator[str]:
-        """Copy the nodes of unchanged files from the previous pass, at the cost of one `lstat` each."""
+        """Yield the names that need a full visit. Unchanged files reuse their previous node, for one `lstat` each."""
         folder, depth = self._folders[-1], len(self._folders)
         earlier = next(folder.earlier, None)
         for name in names:
@@ -235,7 +239,7 @@ class DirectoryWriter(TreeWalker):
             self._close_folders(depth)
 
     def _reuse(self, parent: str, earlier: _Earlier) -> bool:
-        """Add a file without opening it, and return True, if it is unchanged and its blobs are stored."""
+        """Add a file without opening it if it is unchanged and its blobs are stored, and return whether that worked."""
         name, node, is_stored = earlier
         if node.content is None or self._previous is None:
             return False
@@ -269,8 +273,8 @@ class DirectoryWriter(TreeWalker):
         self._add_node(node)
 
     def _join_link(self, node: Node, status: os.stat_result) -> bool:
-        """Give a hard link the contents that were added under another name. Returns whether there are any."""
-        # Each snapshot of a volume has another device number, which would change every tree.
+        """Give a hard link the contents already added under another name, and return whether there were any."""
+        # Each snapshot of a volume has a different device number, which would change every tree.
         node.device_id = self._devices.setdefault(status.st_dev, len(self._devices))
         if node.type != "file" or (first := self._linked.get((node.device_id, node.inode))) is None:
             return False
