@@ -1,4 +1,4 @@
-"""The ASGI application: finds the route of each request, and adds the headers that all responses share."""
+"""The API's ASGI application, which routes each request and adds the headers common to all responses."""
 
 from __future__ import annotations
 
@@ -47,10 +47,12 @@ REMEMBERED_ANSWERS = 64
 
 
 class Api:
-    """One node's API. `journal.run`, `responses.run` and `background.run` must run beside it (api/serve.py does that).
+    """One node's API application.
 
-    Quart handles WebSockets only (socket_app.py). HTTP requests bypass it (http/connection.py), because its contexts,
-    hooks, signals and tasks, which this API does not use, would take half of the time of a small response.
+    `journal.run`, `responses.run` and `background.run` must run alongside it; api/serve.py starts them.
+
+    Quart handles only WebSockets (socket_app.py). HTTP requests bypass it (http/connection.py), because its contexts,
+    hooks, signals and tasks, which this API does not use, would take half the time of a small response.
     """
 
     def __init__(self, deps: Deps, table: RouteTable[Call], socket_routes: Iterable[SocketRoute]) -> None:
@@ -89,18 +91,18 @@ class Api:
         self._socket_routes = tuple(socket_routes)
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        """Answer a request or a WebSocket, as an ASGI application."""
+        """Handle an HTTP request or a WebSocket. This is the ASGI entry point."""
         if scope["type"] == "http":
             await HttpConnection(self, scope)(receive, send)
             return
         if "_sockets" not in self.__dict__:
-            # The import would hold the event loop.
+            # Import in a thread, because the import would block the event loop.
             await trio.to_thread.run_sync(import_module, "api.socket_app")
         await self._sockets(scope, receive, send)
 
     @cached_property
     def _sockets(self) -> SocketApp:
-        """Made at the first WebSocket, because Quart takes 5 MiB with Flask and Jinja."""
+        """The WebSocket application, created on first use because Quart, with Flask and Jinja, takes 5 MiB."""
         from api.socket_app import SocketApp
 
         return SocketApp(self, self.dispatcher, self._socket_routes, self._admit_websocket)
@@ -110,7 +112,7 @@ class Api:
         return self._sockets.test_client()
 
     def find_body_limit_bytes(self, method: str, path: str) -> int | None:
-        """The largest body that a request may have. None: unlimited, because uploads are not kept in memory."""
+        """Return the maximum body size for a request, or None for uploads, which are streamed and have no limit."""
         if registry.is_registry(path):
             return None
         match = self._table.find(method, path.removeprefix("/api"))
@@ -127,7 +129,7 @@ class Api:
         return self._add_headers(reply, request, caller)
 
     async def serve_registry(self, request: RegistryRequest, address: str) -> RegistryAnswer:
-        """The answer to a user who reached the node's registry by another server than this one."""
+        """Handle a user's image registry request that arrived through another server, such as the loopback listener."""
         return await registry.serve(self.dispatcher, request, Caller(address))
 
     def _add_headers(self, reply: Reply, request: Request, caller: Caller | None) -> Reply:
@@ -138,10 +140,10 @@ class Api:
         return reply
 
     def _list_origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
-        """The origins whose pages may use this API: those of the setting, and other nodes' dashboards.
+        """Return the CORS origins that may use this API: the configured ones, and other nodes' dashboards.
 
-        When a node ends, its open pages go on with another one. Without the setting, the result is empty for requests
-        that need no permission.
+        Other nodes' dashboards are allowed so that their open pages can fail over when their node stops. If no origins
+        are configured, the result is empty for requests that need no CORS permission.
         """
         configured = self._settings.cors_origins
         if origin is None or origin in configured:
@@ -150,7 +152,7 @@ class Api:
 
     async def _route_request(self, request: Request, caller: Caller) -> Reply:
         if request.path.startswith(PREFIX):
-            # ACME servers ask by plain HTTP, and the answer is no secret.
+            # ACME servers use plain HTTP, and the response is not secret.
             return await acme_challenges.respond(self._challenges, request)
         self._require_tls(request.scope)
         if registry.is_registry(request.path):
@@ -175,7 +177,7 @@ class Api:
         return await self.dispatcher.dispatch(request, caller, *self._match_route(request))
 
     def is_run_token(self, authorization: str) -> bool:
-        """Return whether an Authorization header has a token that this daemon has given to a run."""
+        """Return whether an Authorization header holds a token that this daemon issued to a run."""
         try:
             run_tokens.verify(bearer(authorization) or "", self._deps.run_key)
         except AuthenticationFailed:
@@ -183,7 +185,7 @@ class Api:
         return True
 
     def _require_tls(self, scope: Mapping[str, Any]) -> None:
-        """Raises PermissionDenied for plain HTTP from another machine, if the settings refuse it."""
+        """Raise PermissionDenied for plain HTTP from another machine if the settings require TLS."""
         if self._settings.requires_tls and travels_in_clear(scope, self._settings.trusted_proxies):
             raise PermissionDenied("this node refuses plain HTTP from other machines (`tls: required`): use https://")
 
@@ -191,33 +193,35 @@ class Api:
         return sorted(cors.list_member_origins(self._deps.replica.state, scope))
 
     def _match_route(self, request: Request) -> tuple[Route[Call], Mapping[str, Any]]:
-        """Raises werkzeug.exceptions.NotFound, MethodNotAllowed."""
+        """Return the request's route and path parameters. Raises werkzeug's NotFound or MethodNotAllowed."""
         name, path = self._paths.match(request.path, request.method)
         return self._by_name[name], path
 
     def _admit_websocket(self, scope: Mapping[str, Any], caller: Caller, origin: str | None, host: str | None) -> None:
-        """Raises ApiError if the WebSocket is refused before its credentials are read."""
+        """Raise ApiError if a WebSocket must be rejected before its credentials are read."""
         self._require_tls(scope)
         self.dispatcher.admit(caller, "WebSockets")
         if not cors.may_connect(origin, host, self._settings.cors_origins and self._list_origins(origin, scope)):
             raise PermissionDenied(f"web pages of {origin} may not connect: the origin is not in --cors-origins")
 
     def reply_with_error(self, error: Exception, request: Request) -> Reply:
-        """The reply for `error`, which occurred after the handler of `request` had returned."""
+        """Build the response for an `error` that occurred after the handler of `request` had returned."""
         return self._add_headers(make_error_reply(translate(error)), request, None)
 
 
 @cache
 def bind_paths(table: RouteTable[Call]) -> MapAdapter:
-    """Matches a path and a method to a route; the endpoints are the routes' names."""
+    """Return a URL matcher that maps a path and a method to a route's name."""
     paths = [MatchedRule(route.rule, endpoint=route.name, methods=[route.method]) for route in table.routes]
     return Map(paths, strict_slashes=True, merge_slashes=False, redirect_defaults=False).bind("")
 
 
 def create_app(deps: Deps) -> Api:
-    """The API below ``/api``, the dashboard's files, the manual and the installer, as an ASGI application for trio.
+    """Create the trio ASGI application that serves the API, the dashboard, the manual and the installer.
+
+    The API is under ``/api``.
 
     Raises:
-        api.route.RouteTableError: a route is declared twice, or without the access that it needs.
+        api.route.RouteTableError: a route is declared twice, or lacks a required access declaration.
     """
     return Api(deps, get_route_table(), all_sockets())

@@ -1,4 +1,4 @@
-"""The list of all routes and WebSockets."""
+"""Collects all HTTP routes and WebSocket routes of the API."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from api.routes.nouns import MODULES
 
 @cache
 def get_route_table() -> RouteTable[Call]:
-    """Raises RouteTableError if a route does not declare its access."""
+    """Return the table of all HTTP routes. Raises RouteTableError if a route does not declare its access."""
     nouns = (route for module in MODULES for route in module.ROUTES)
     return RouteTable((*nouns, *batch.ROUTES, *docs.make_routes(all_sockets()), *graphql.ROUTES, *stream.ROUTES))
 

@@ -1,9 +1,11 @@
-"""Brings a lagging replica up to date before it answers, so that a request finds what was written at another node.
+"""Brings a node's copy of the cluster state up to date, so that an API request sees writes made on other nodes.
 
-A write is decided only on confirmed state: after the request arrived, a quorum has confirmed the leader, and this
-replica has applied that leader's commits. This includes refusals, writes that change nothing, and writes at a node that
-believes it leads. A read must stay cheap and must work without a leader. So it asks the leader only if this node has
-entries that it has not applied yet, and once more before it is refused.
+A write is decided only on confirmed state: after the request arrived, a quorum has confirmed the leader, and this node
+has applied that leader's commits. This also holds for rejected writes, writes that change nothing, and writes on a node
+that believes it is the leader.
+
+A read must stay cheap and must work without a leader. It therefore contacts the leader only if this node has unapplied
+log entries, and once more before the read is rejected.
 """
 
 from __future__ import annotations
@@ -21,17 +23,21 @@ from consensus.store.state import State
 READ_TIMEOUT_S = 1.0
 TIMEOUT_S = 3.0
 REST_S = 5.0
-"""After a timeout, reads do not wait for this long, so that a node which cannot catch up still answers them at once."""
+"""Cooldown after a timeout during which reads do not wait, so a node that cannot catch up still serves them
+immediately.
+"""
 PAUSE_S = 0.05
-"""Between two checks before a refusal, so that requests for what does not exist cannot keep the leader busy."""
+"""Minimum interval between pre-rejection checks, so that requests for nonexistent objects cannot keep the leader
+busy.
+"""
 RECENT_S = 0.1
-"""How long a confirmation makes it likely that the next one succeeds. Correctness does not depend on it."""
+"""How long after a confirmation the next one is assumed likely to succeed. Correctness does not depend on this."""
 RETRY_PAUSE_S = 0.05
-"""Between two attempts to confirm a write with the same leader."""
+"""Delay between attempts to confirm a write with the same leader."""
 
 
 class _SharedCall:
-    """Runs one call to the leader at a time, for all requests that arrived before it began."""
+    """Coalesces calls to the leader: one runs at a time, and serves all requests that arrived before it started."""
 
     def __init__(self, call: Callable[[], Awaitable[None]]) -> None:
         self._call = call
@@ -41,7 +47,7 @@ class _SharedCall:
 
     async def join(self) -> Unavailable | None:
         """Wait for the next call, and return its error, if any."""
-        # A call that is under way may have begun before the write that this request depends on.
+        # A call that is already in progress may have started before the write that this request depends on.
         needed = self._begun + 1
         while self._done < needed:
             if self._running is None:
@@ -53,13 +59,13 @@ class _SharedCall:
     async def _run(self) -> None:
         self._running = running = trio.Event()
         try:
-            # Requests that arrive in the same turn of the event loop share this call.
+            # Let requests that arrive in the same iteration of the event loop share this call.
             await trio.lowlevel.checkpoint()
             self._begun += 1
             await self._call()
             self._done = self._succeeded = self._begun
         except Unavailable as error:
-            # The copy has no traceback, which would keep the request's frames in memory.
+            # Store a copy without the traceback, which would keep the request's frames in memory.
             self._done, self._failure = self._begun, copy.copy(error)
         finally:
             self._running = None
@@ -67,9 +73,10 @@ class _SharedCall:
 
 
 class CatchUp:
-    """The one place where the API waits for its replica. Concurrent requests share a call to the leader.
+    """The single place where the API waits for the local cluster state to catch up with the leader.
 
-    If no leader responds in time, a read goes on with the replica as it is, and `is_stale` says so.
+    Concurrent requests share one call to the leader. If no leader responds in time, a read proceeds with the current
+    local state, and `is_stale` is true.
     """
 
     def __init__(self, deps: Deps) -> None:
@@ -97,23 +104,23 @@ class CatchUp:
         self._confirmed_at_s = trio.current_time()
 
     async def try_confirm(self) -> bool:
-        """Make one attempt of `prepare_write`, and return whether it has succeeded."""
+        """Make a single attempt of `prepare_write`, and return whether it succeeded."""
         return await self._ask_leader(self._confirmed, TIMEOUT_S) is None
 
     async def prepare_read(self) -> None:
-        """Wait for the entries that this node has received and not yet applied."""
+        """Before a read, wait for any log entries that this node has received but not yet applied."""
         if self._cluster.is_behind and trio.current_time() >= self._rests_until_s:
             await self._ask_leader(self._unconfirmed, READ_TIMEOUT_S)
 
     async def prepare_leaderless(self) -> None:
-        """Wait for the leader's commits if it responds, before a request that also works without a leader."""
+        """Catch up with the leader if it responds, before a request that also works without a leader."""
         if self.may_lag:
             await self._ask_leader(self._unconfirmed, TIMEOUT_S)
 
     async def prepare_write(self, is_exempt: Callable[[], Awaitable[bool]] | None = None) -> None:
-        """Wait until this replica has all acknowledged writes, also through an election. Raises Unavailable.
+        """Wait until the local state has all acknowledged writes, retrying through an election. Raises Unavailable.
 
-        `is_exempt` is asked if the first attempt fails, and says whether the request may proceed anyway.
+        If the first attempt fails, `is_exempt` is called to decide whether the request may proceed anyway.
         """
         deadline_s = trio.current_time() + self._settings.propose_timeout_s
         leader_id = self._cluster.leader_id
@@ -123,16 +130,18 @@ class CatchUp:
         last_attempt_s = min(deadline_s, trio.current_time() + self._settings.leader_wait_s)
         while failure is not None:
             if trio.current_time() >= last_attempt_s:
-                # A copy, because concurrent requests share the error, and the dispatcher adds to its message.
+                # Raise a copy, because concurrent requests share the error and the dispatcher appends to its message.
                 raise copy.copy(failure)
             with trio.move_on_after(RETRY_PAUSE_S):
                 await self._cluster.wait_for_leader_change(leader_id)
             leader_id = self._cluster.leader_id
-            # A slow replica may need all the time that a proposal gets.
+            # A slow node may need the full timeout of a proposal.
             failure = await self._ask_leader(self._confirmed, max(TIMEOUT_S, deadline_s - trio.current_time()))
 
     async def find_newer(self, state: State) -> State | None:
-        """Catch up before a request is refused by `state`. Return the newer State, or None if there is none."""
+        """Catch up before a request is rejected on the basis of `state`. Return the newer state, or None if
+        unchanged.
+        """
         if self.may_lag:
             now_s = trio.current_time()
             if now_s >= self._next_check_s:
@@ -143,7 +152,9 @@ class CatchUp:
 
     @property
     def may_lag(self) -> bool:
-        """False only if this node believes that it leads, and has applied all its commits."""
+        """Whether the local state may lag. False only if this node believes it leads and has applied all its
+        commits.
+        """
         return self._cluster.leader_id != self._cluster.node_id or self._cluster.is_behind
 
     async def _ask_leader(self, call: _SharedCall, timeout_s: float) -> Unavailable | None:

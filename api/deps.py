@@ -1,6 +1,7 @@
-"""What the API needs from the rest of the daemon. `hivemind/node/api_deps.py` provides it; tests use fakes.
+"""The API's dependencies on the rest of the daemon. `hivemind/node/api_deps.py` provides them; tests use fakes.
 
-Reads use the replica, and changes the proposer. What only one node has, such as logs and images, comes through `Nodes`.
+Reads use the node's replica of the cluster state, and changes go through the Raft proposer. Data that only one node
+has, such as logs and images, is fetched through `Nodes`.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ if TYPE_CHECKING:
 
 
 class MemberView(Struct, frozen=True, kw_only=True):
-    """A node as membership sees it: `state` is alive, suspect, dead or left; `last_seen_s` is unix time."""
+    """A node's gossip membership status. `state` is alive, suspect, dead or left. `last_seen_s` is Unix time."""
 
     state: str
     vitals: NodeVitals | None = None
@@ -55,7 +56,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
 
 
 class ClusterView(Protocol):
-    """The cluster as this node sees it. The attributes are read for each response."""
+    """This node's view of the cluster's leadership and membership. The attributes are read for each response."""
 
     @property
     def node_id(self) -> str: ...
@@ -65,42 +66,44 @@ class ClusterView(Protocol):
     def term(self) -> int: ...
     @property
     def last_leader_contact_s(self) -> float | None:
-        """Seconds since this node last heard from a leader (0 at the leader); None: never."""
+        """Seconds since this node last heard from a leader: 0 on the leader itself, and None if it never has."""
         ...
 
     @property
     def voters(self) -> tuple[str, ...]: ...
     @property
     def unfit(self) -> str | None:
-        """Why this node must not answer requests from its replica now; None if it may."""
+        """Why this node must not serve requests from its local state at the moment; None if it may."""
         ...
 
     @property
     def failing_parts(self) -> list[str]:
-        """The names of the parts of this node's daemon that fail now."""
+        """The names of the daemon's components that are currently failing."""
         ...
 
     @property
     def is_behind(self) -> bool:
-        """Whether this node knows of log entries that it has not applied, and that may have been acknowledged."""
+        """Whether this node knows of unapplied log entries that may already have been acknowledged to a client."""
         ...
 
     def members(self) -> Mapping[str, MemberView]: ...
 
     def add_observations(self, state: State) -> State:
-        """Return `state` with what this node knows but cannot store, because the quorum is lost."""
+        """Return `state` plus this node's observations that cannot be committed because the quorum is lost."""
         ...
 
     def explain_quorum_loss(self) -> str:
-        """Return which voters this node cannot reach and what to do; "" if it has a leader or reaches a majority."""
+        """Describe which voters are unreachable and how to recover; "" if this node has a leader or reaches a
+        majority.
+        """
         ...
 
     async def wait_for_leader_change(self, leader_id: str | None) -> None:
-        """Return once the leader that this node knows is not `leader_id`."""
+        """Wait until the leader that this node knows differs from `leader_id`."""
         ...
 
     async def catch_up(self, *, confirmed: bool = False) -> None:
-        """Return when this replica has applied all that the leader has committed.
+        """Wait until this node has applied everything that the leader has committed.
 
         With `confirmed`, a quorum first confirms that the leader has not been deposed.
 
@@ -110,7 +113,7 @@ class ClusterView(Protocol):
         ...
 
     async def read_barrier(self) -> None:
-        """Returns when this replica has applied everything that was committed before the call.
+        """Wait until this node has applied everything that was committed before the call.
 
         Raises:
             consensus.errors.Unavailable: no leader confirmed that in time.
@@ -122,27 +125,31 @@ class ClusterView(Protocol):
 
 
 class ImageUnresolved(Exception):
-    """An image's name could not be resolved to a digest; the text says why."""
+    """An image name could not be resolved to a digest. The message gives the reason."""
 
 
 class ImageMissing(ImageUnresolved):
-    """The registry has answered that it has no such image."""
+    """The registry responded that it has no such image."""
 
 
 ResolveImage = Callable[[str, str], Awaitable[ImageFound | None]]
-"""Resolves an image's name to the digest that its registry has now; None if the image is not from a registry. The
-second argument is the namespace whose logins to registries are used.
+"""Resolves an image name to its current digest in its registry, or returns None if the image is not from a registry.
+The second argument is the namespace whose registry credentials are used.
 
 Raises ImageUnresolved, after a few seconds at most.
 """
 CompareImages = Callable[[str, str, str, str, frozenset[str]], Awaitable[bool]]
-"""Whether two digests of an image mean the same files and settings on machines of all given architectures; False if
-that is unknown. The arguments are the image's name, the namespace, both digests and the architectures."""
+"""Returns whether two digests of an image have the same files and settings on all given architectures, or False if
+unknown. The arguments are the image name, the namespace, both digests and the architectures.
+"""
 InspectImage = Callable[[str, str], Awaitable[ImageFacts | None]]
-"""What an image of a namespace declares; None if it cannot be read. The registry is asked if this node does not have
-the image and the name has a digest. Pulls nothing."""
+"""Returns the declared metadata of a namespace's image, or None if it cannot be read. If this node lacks the image and
+the name has a digest, the registry is queried. The image is never pulled.
+"""
 ImageVolumes = Callable[[str, str], Awaitable[Sequence[str] | None]]
-"""The `VOLUME` paths of an image of a namespace; None if this node does not have the image. Pulls nothing."""
+"""Returns the `VOLUME` paths of a namespace's image, or None if this node lacks the image. The image is never
+pulled.
+"""
 
 
 # -- gossip keys
@@ -153,17 +160,18 @@ class KeyUnknown(Exception):
 
 
 class KeyRoundRefused(Exception):
-    """A member is not ready for the change, so no keyring was changed. The text names the member and the reason."""
+    """A member is not ready for a key change, so no keyring was changed. The message names it and the reason."""
 
 
 class KeyRoundIncomplete(Exception):
-    """Only some members made the change; the text names the others. The request may safely be repeated."""
+    """Only some members applied a key change. The message names the others. The request can safely be repeated."""
 
 
 class KeyRound(Struct, frozen=True, kw_only=True):
-    """The keyrings of all live members. Keys are identified by their fingerprints.
+    """The gossip keyrings of all live members. Keys are identified by their fingerprints.
 
-    `rings`: member → its keys, the primary key first. `failed`: member → reason; only `GossipKeys.list` sets it.
+    `rings` maps each member to its keys, primary key first. `failed` maps members to their errors, and is set only by
+    `GossipKeys.list`.
     """
 
     rings: Mapping[str, Sequence[str]]
@@ -171,12 +179,15 @@ class KeyRound(Struct, frozen=True, kw_only=True):
 
 
 class GossipKeys(Protocol):
-    """Changes raise KeyUnknown, KeyRoundRefused and KeyRoundIncomplete."""
+    """Manages the cluster's gossip encryption keys.
+
+    Changes may raise KeyUnknown, KeyRoundRefused or KeyRoundIncomplete.
+    """
 
     async def list(self) -> KeyRound: ...
 
     async def install(self, key: bytes) -> str:
-        """Makes all members accept messages that are sealed with `key` (32 bytes). Returns its fingerprint."""
+        """Make all members accept messages encrypted with `key` (32 bytes), and return its fingerprint."""
         ...
 
     async def use(self, fingerprint: str) -> None: ...
@@ -184,7 +195,7 @@ class GossipKeys(Protocol):
     async def remove(self, fingerprint: str) -> None: ...
 
     async def rotate(self) -> str:
-        """Replaces all keys by a new one. Returns its fingerprint."""
+        """Replace all keys with a new key, and return its fingerprint."""
         ...
 
 
@@ -200,14 +211,14 @@ class PasswordHasher(Protocol):
 
 
 class SecretValues(Protocol):
-    """Seals the values of secrets before they enter the replicated state. `hivemind/credentials` implements it."""
+    """Encrypts secret values before they enter the replicated state. `hivemind/credentials` implements it."""
 
     def seal(self, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
-        """`value` as that version of the secret `name` in `namespace`."""
+        """Encrypt `value` as the given version of the secret `name` in `namespace`."""
         ...
 
     def open(self, state: State, name: str, version: int) -> bytes:
-        """The value of a version of the secret with the key `name`. Raises SecretUnavailable."""
+        """Decrypt a version of the secret whose key in the state is `name`. Raises SecretUnavailable."""
         ...
 
 
@@ -216,17 +227,17 @@ class CertificateRefused(Exception):
 
 
 class CertificateUploads(Protocol):
-    """Checks certificates, and seals their private keys. `hivemind/certificates` implements it."""
+    """Validates uploaded certificates, and encrypts their private keys. `hivemind/certificates` implements it."""
 
     async def read(self, certificate: str, key: str) -> tuple[IssuedCertificate, DataKey]:
-        """The certificate for the replicated state, and the key that seals its private key.
+        """Validate an uploaded certificate. Return its record for the state, and the key that encrypts its private key.
 
         Args:
-            certificate: PEM; also with the certificates of the CAs between it and the root.
-            key: PEM; "" if `certificate` has it, too.
+            certificate: in PEM format, optionally with its intermediate CA certificates.
+            key: the private key in PEM format; "" if `certificate` includes it.
 
         Raises:
-            CertificateRefused: it is damaged, has expired, or the private key is another one's.
+            CertificateRefused: the certificate is malformed or expired, or the private key does not match.
         """
         ...
 
@@ -236,7 +247,7 @@ class CertificateUploads(Protocol):
 
 
 class ScoreParts(Struct, frozen=True, kw_only=True):
-    """The score that selected a node: its weighted parts and their sum."""
+    """The scheduler's score for a selected node: its weighted components and their sum."""
 
     total: float
     load: float
@@ -250,10 +261,10 @@ class PlannedReplica(Struct, frozen=True, kw_only=True):
     """The planned placement of a replica.
 
     Attributes:
-        node_id: null if no node is suitable.
+        node_id: the selected node; null if no node is suitable.
         message: why this node was selected, or why none is suitable.
-        replicas_there: the replicas of the app that the node has already; nodes with the fewest are preferred.
-        turned_down: for each filter, how many nodes it rejected.
+        replicas_there: how many replicas of the app the node already has. Nodes with the fewest are preferred.
+        turned_down: for each scheduler filter, how many nodes it rejected.
     """
 
     node_id: str | None
@@ -271,12 +282,13 @@ class DeployPlan(Struct, frozen=True):
 
 
 class StaticFile(Struct, frozen=True):
-    """A file of the dashboard or the manual.
+    """A static file of the dashboard or the manual.
 
     Attributes:
-        app: whether it is also the page of all paths below its own, and may connect to other nodes.
-        framed: whether pages of this server may embed it. It may then contain inline styles.
-        lasting: whether its path changes with its content, so that browsers need not ask for it again.
+        app: whether it is a single-page app, which is also served for all paths below its own and may connect to other
+            nodes.
+        framed: whether this server's pages may embed it in a frame. It may then contain inline styles.
+        lasting: whether its path changes with its content, so that browsers may cache it indefinitely.
     """
 
     body: bytes
@@ -293,9 +305,10 @@ class Settings(Struct, frozen=True, kw_only=True):
     """The settings of the API.
 
     Attributes:
-        requests_per_ip_per_minute: None: unlimited; `requests_per_user_per_hour` likewise.
-        trusted_proxies: proxies whose headers are trusted to name the client's address.
-        scheme: of the URLs that the API gives to other programs: ``http`` while it answers that, else ``https``.
+        requests_per_ip_per_minute: the rate limit; None means unlimited, as for `requests_per_user_per_hour`.
+        trusted_proxies: proxies whose headers are trusted to give the client's address.
+        scheme: the scheme of URLs that the API gives to other programs: ``http`` while it serves plain HTTP, otherwise
+            ``https``.
         requires_tls: whether plain HTTP from other machines is refused.
         cors_origins: other origins whose web pages may use this API in a browser.
         public_catalogs: the URLs of the catalogue's default sources, by name.
@@ -324,42 +337,44 @@ class Deps(Struct, frozen=True, kw_only=True):
     """All dependencies of the API.
 
     Attributes:
-        token_key: returns the Ed25519 private key (32 bytes) that signs JWTs; all nodes of the cluster have the same.
-        previous_token_key: returns the key before the last rotation while tokens that it signed are valid, else None.
+        token_key: returns the Ed25519 private key (32 bytes) that signs JWTs. It is the same on all nodes.
+        previous_token_key: returns the key from before the last rotation while tokens that it signed are valid,
+            otherwise None.
         seal: encrypts secrets for the members of the cluster before they enter the replicated state.
         unseal: decrypts what `seal` has encrypted. Raises CryptoError if this node lacks the key.
-        rotate_ca: replaces the cluster's CA, and returns the new one's fingerprint. Raises KeyRoundRefused.
-        rotate_member_key: replaces the key that encrypts all secrets, and returns the new one's fingerprint. Raises
+        rotate_ca: replaces the cluster's CA, and returns the new CA's fingerprint. Raises KeyRoundRefused.
+        rotate_member_key: replaces the key that encrypts all secrets, and returns the new key's fingerprint. Raises
             KeyRoundRefused.
-        fingerprint_key: returns a secret that is always the same on all nodes, for fingerprints of requests.
+        fingerprint_key: returns the secret for fingerprinting requests. It is constant, and the same on all nodes.
         join_token: returns the token with which a new node joins.
-        explain_homeless: `(state, node id)` → why replicas of the node would find no other place, by app. It blocks.
-        foresee_restore: `(state, restore)` → why the restored stack could not start, or "", and the images that
-            nodes need for that. It blocks.
-        plan_deploy: `(spec, namespaces, updates)` → the plan of a deploy, without executing it. It mentions only apps
-            in these namespaces (None: all). `updates`: whether the app may exist.
+        explain_homeless: takes a state and a node ID, and returns, by app, why the node's replicas could not be
+            scheduled elsewhere. It blocks.
+        foresee_restore: takes a state and a restore, and returns why the restored stack could not start (or ""), and
+            the images that nodes need for it. It blocks.
+        plan_deploy: takes `spec`, `namespaces` and `updates`, and returns a deploy's plan without executing it. The
+            plan mentions only apps in those namespaces (all if None). `updates` says whether the app may already exist.
         resolve_image: resolves an image's name to a digest.
         inspect_checkout: describes a git checkout, in a child process with limits on CPU time and memory.
-        list_branches: `(url, login, host keys)` → the default branch of a git repository, and all of its branches.
-            Raises CheckoutFailed.
-        logins: the logins to image registries, which serve Helm charts, too.
-        urls: checks where the URLs of users lead.
+        list_branches: takes a git repository's URL, credentials and host keys, and returns its default branch and all
+            its branches. Raises CheckoutFailed.
+        logins: the credentials for image registries, which also serve Helm charts.
+        urls: validates the addresses that user-supplied URLs resolve to.
         backup_cache: the directory in which this node caches the index of the backup repository.
-        registry: answers the requests of clients that push and pull images.
+        registry: handles the requests of clients that push and pull images.
         builder: builds images.
-        scans: scans images.
-        check_login: `(host, username, password)` logs in to an image registry once. Raises LoginRefused.
-        exports: the exports to other systems.
-        cloud: asks cloud providers.
-        tracer: makes spans of requests that change something.
+        scans: scans images for vulnerabilities.
+        check_login: tests a host, user name and password by logging in to an image registry once. Raises LoginRefused.
+        exports: gives access to the exports to other systems.
+        cloud: queries cloud providers.
+        tracer: creates tracing spans for requests that change something.
         render_metrics: returns the body of ``GET /metrics`` in Prometheus' text format.
-        static: makes the dashboard's files by path, as `manual` does. No path is below ``/api``.
-        manual: makes the files below ``/docs``; called in a worker thread, at the first request for one.
-        installer: gives new machines the program.
-        public_key_pin: returns the hash of the key in this node's certificate, as curl's ``--pinnedpubkey`` takes it;
-            None without TLS.
-        now_s: returns unix time.
-        deploy_watch_s: how long new replicas must keep running until a deploy has succeeded.
+        static: builds the dashboard's files by path, in the same way as `manual`. No path is below ``/api``.
+        manual: builds the files below ``/docs``. Called in a worker thread, on the first request for one of them.
+        installer: serves the Hivemind program to new machines.
+        public_key_pin: returns the hash of the key in this node's certificate, in the format of curl's
+            ``--pinnedpubkey``; None without TLS.
+        now_s: returns Unix time.
+        deploy_watch_s: how long new replicas must keep running before a deploy counts as successful.
     """
 
     replica: StateMachine
@@ -403,7 +418,9 @@ class Deps(Struct, frozen=True, kw_only=True):
     unseal: Callable[[bytes], bytes]
     tracer: Tracer = NoTracer()
     contain: Callable[[str, BaseException], None] = _raise_error
-    """Reports an unexpected error of work beside the requests, with the name of its object, so that the API goes on."""
+    """Reports an unexpected error in background work, with the name of the affected object, so that the API keeps
+    running.
+    """
     static: Callable[[], Mapping[str, StaticFile]] = dict
     manual: Callable[[], Mapping[str, StaticFile]] = dict
     public_key_pin: Callable[[], str | None] = lambda: None
@@ -412,9 +429,9 @@ class Deps(Struct, frozen=True, kw_only=True):
     previous_token_key: Callable[[], bytes | None] = lambda: None
     fingerprint_key: Callable[[], bytes] = lambda: b""
     run_key: bytes | None = None
-    """Verifies the tokens of this daemon's runs of pipelines."""
+    """The key that verifies the tokens of this daemon's pipeline runs."""
 
     def token_keys(self) -> tuple[bytes, ...]:
-        """All keys that verify tokens, the signing key first."""
+        """Return all keys that verify tokens, with the signing key first."""
         previous = self.previous_token_key()
         return (self.token_key(),) if previous is None else (self.token_key(), previous)

@@ -1,6 +1,7 @@
-"""Random values that are the same when a lost response is rebuilt (dispatch/idempotency.py).
+"""Seeded randomness, so that a lost API response can be rebuilt identically (dispatch/idempotency.py).
 
-A write handler takes the ids and secrets that appear in its response from `RANDOM`. Never use it for a cipher's nonce.
+A write handler must take the IDs and secrets that appear in its response from `RANDOM`. Never use it for a cipher's
+nonce.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _stream: ContextVar[tuple[bytes, Iterator[int]] | None] = ContextVar("repeatable
 
 
 class _RepeatableRandom(random.SystemRandom):
-    """Derives bytes, integers and choices from the request's secret seed. Without one, it is the system's generator."""
+    """Derives random values from the request's secret seed. Without a seed, it uses the system's generator."""
 
     def randbytes(self, n: int) -> bytes:
         stream = _stream.get()
@@ -44,12 +45,15 @@ def seeded(seed: bytes) -> Iterator[None]:
 
 
 def restart() -> AbstractContextManager[None]:
-    """Draw the values of the current seed again, from the first one."""
+    """Return a context in which `RANDOM` restarts the current seed's sequence from the beginning."""
     stream = _stream.get()
     return nullcontext() if stream is None else seeded(stream[0])
 
 
 def branch(name: str) -> AbstractContextManager[None]:
-    """Make the values depend on `name` instead of on how many were drawn before, which a cache may change."""
+    """Return a context in which `RANDOM` yields an independent sequence derived from the seed and `name`.
+
+    Its values do not depend on how many were drawn before, which a cache may change.
+    """
     stream = _stream.get()
     return nullcontext() if stream is None else seeded(hmac.digest(stream[0], name.encode(), "sha256"))

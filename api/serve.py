@@ -1,4 +1,4 @@
-"""Serves the API over HTTP with hypercorn's protocols and our own connections (api/http/hypercorn_fixes)."""
+"""The API's HTTP server. It uses Hypercorn's protocols with our own connections (api/http/hypercorn_fixes)."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ log = structlog.get_logger()
 BACKLOG = 512
 LAST_NOTES_S = 1.0
 Accept = Callable[[trio.SocketListener], Awaitable[None]]
-"""Serves the connections of a listener until it is cancelled, and then closes the listener."""
+"""A function that serves a listener's connections until it is cancelled, and then closes the listener."""
 
 
 class ServeConfig(Struct, frozen=True, kw_only=True):
-    """The limits of connections. Times in seconds.
+    """The server's connection limits and timeouts. Times are in seconds.
 
     Attributes:
-        idle_timeout_s: how long a persistent connection may be silent between requests. It must exceed the timeout of
-            reverse proxies, of which 600 s is the longest common one. Otherwise the server could close a connection
-            just when the proxy sends a request on it.
-        head_timeout_s: how long the head of a request may take from its first byte (or from connecting).
-        drain_timeout_s: how long receiving the rest of a refused body may take.
-        send_timeout_s: how long a client may take to accept 64 KiB of an answer.
-        head_limit_bytes: the largest request head.
+        idle_timeout_s: how long a persistent connection may be idle between requests. It must exceed the timeout of
+            reverse proxies, of which 600 s is the longest common value. Otherwise the server could close a connection
+            just as the proxy sends a request on it.
+        head_timeout_s: how long a request's headers may take, from their first byte (or from connecting).
+        drain_timeout_s: how long receiving the rest of a rejected body may take.
+        send_timeout_s: how long a client may take to accept 64 KiB of a response.
+        head_limit_bytes: the maximum size of a request's headers.
         ping_interval_s: the interval between pings on a WebSocket.
         grace_s: how long requests in flight may continue after the shutdown began.
-        max_connections: beyond this number, a new connection replaces the oldest idle one, or is closed at once.
-        send_buffer_bytes: the size of the kernel's send buffer for each connection; None: the kernel's default.
+        max_connections: above this number, a new connection replaces the oldest idle one, or is closed immediately.
+        send_buffer_bytes: the size of the kernel's send buffer for each connection; None for the kernel's default.
     """
 
     idle_timeout_s: float = 620.0
@@ -79,7 +79,7 @@ class _Server:
         self._proxied_app = wrap_app(answer_proxied, hypercorn_config.wsgi_max_body_size, "asgi")
 
         async def answer_run(scope: Any, receive: Any, send: Any) -> None:
-            # Every program of the machine can connect, and this port asks for no client certificate.
+            # Require a run's token: any program on the machine can connect, and this port needs no client certificate.
             authorization = dict(scope["headers"]).get(b"authorization", b"").decode("latin-1")
             if scope["type"] == "http" and app.is_run_token(authorization):
                 unwrapped: Any = unwrap_from_run(scope)
@@ -143,14 +143,15 @@ async def serve(
     accept_more: Callable[[Accept], Awaitable[None]] | None = None,
     task_status: trio.TaskStatus[list[tuple[str, int]]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serves until `shutdown`, then finishes the requests in flight and returns, after about `config.grace_s` at most.
+    """Serve the API until `shutdown` is set, then give requests in flight about `config.grace_s` to finish.
 
-    Without `tls`, the port speaks only plain HTTP. `task_status` reports the bound addresses. Raises OSError if an
+    Without `tls`, the port serves only plain HTTP. `task_status` reports the bound addresses. Raises OSError if an
     address cannot be bound.
 
-    `proxied` yields connections from the node's own proxy, which is trusted to name the client of each request.
-    `from_runs` yields connections on which only the tokens of this node's runs of pipelines are answered.
-    `accept_more` runs until the shutdown, for listeners that come and go.
+    Args:
+        proxied: yields connections from the node's own proxy, which is trusted to identify each request's client.
+        from_runs: yields connections on which only the tokens of this node's pipeline runs are accepted.
+        accept_more: runs until the shutdown, and serves listeners that are added and removed dynamically.
     """
     config = config or ServeConfig()
     server = _Server(app, config, tls)

@@ -1,4 +1,7 @@
-"""The Quart application that serves the API's WebSockets. No other module that the daemon's start imports has Quart."""
+"""The Quart application that serves the API's WebSockets.
+
+It is imported lazily, and no module that the daemon imports at startup depends on Quart.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from api.http.proxies import find_client_address
 from api.http.responses import JSON, encode_error
 
 Admit = Callable[[Mapping[str, Any], Caller, str | None, str | None], None]
-"""Gets the ASGI scope, the caller, and the headers Origin and Host of a WebSocket. Raises ApiError to refuse it."""
+"""A check that receives a WebSocket's ASGI scope, caller, and Origin and Host headers. Raises ApiError to reject it."""
 
 
 class _SocketRule(MatchedRule, QuartRule):
@@ -28,7 +31,7 @@ class _SocketRule(MatchedRule, QuartRule):
 
 
 class SocketApp(QuartTrio):
-    """Serves `routes`. Other requests, which only Quart's test client sends here, go to `http`."""
+    """Serves the WebSocket `routes`. HTTP requests, which only Quart's test client sends here, go to `http`."""
 
     asgi_websocket_class = WebsocketConnection
     websocket_class = Websocket
@@ -52,8 +55,8 @@ class SocketApp(QuartTrio):
         try:
             return await super().handle_websocket(websocket)
         except BaseExceptionGroup as group:
-            # quart-trio 0.13 keeps the group in variables of frames that its traceback refers to. This cycle would keep
-            # all that the WebSocket has used until the next full garbage collection.
+            # quart-trio 0.13 keeps the group in variables of frames that its traceback refers to. This reference cycle
+            # would keep everything that the WebSocket used alive until the next full garbage collection.
             traceback.clear_frames(group.__traceback__)
             raise
 

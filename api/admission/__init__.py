@@ -1,11 +1,11 @@
-"""Admission checks, which every command passes before it is proposed.
+"""Admission checks, which every command passes before the API proposes it to Raft.
 
-host_access/     node access control: an allow-list of spec fields and their values
-data_holds.py    keeps the container of a database that writes outside its volumes
+host_access/     controls access to the host from containers, with an allow-list of spec fields and their values
+data_holds.py    protects the container of a database that writes outside its volumes
 data_placement.py  keeps volume data on the nodes of its tenant
-database_passwords.py  checks a new password of an added database, and says what it does
-numbers.py       warns about numbers that would delete history, end a protection or exhaust a limit at once
+database_passwords.py  validates a new password for a managed database, and explains its effect
+numbers.py       warns about values that would immediately delete history, disable a protection or exhaust a limit
 image_checks.py  checks a request's images against the security policies
-pipeline_runs.py  the API calls that a stack's pipeline run may make
-secret_references.py  refuses secret references that a container would get as literal text
+pipeline_runs.py  restricts the API calls of a stack's pipeline run
+secret_references.py  rejects secret references that a container would receive as literal text
 """

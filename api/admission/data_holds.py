@@ -1,7 +1,7 @@
-"""Refuses requests that would replace the container of a held database (`consensus.queries.data_holds`).
+"""Rejects API requests that would replace the container of a database whose data is outside its volumes.
 
-A command is judged by its effect, so that no route needs a check of its own. This also works during an upgrade, while
-the table of conflicts must still decide as the previous version does.
+Such an app is "held"; see `consensus.queries.data_holds`. A command is evaluated by its effect, so no route needs its
+own check. This also works during an upgrade, while the conflict table must still decide as the previous version does.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from consensus.store.state import State
 
 def admit_holds(state: State, reach: Reach, command: AnyCommand, now_s: float) -> None:
     """Raise Conflict if `command` stops, restarts, updates or deletes a held app."""
-    # The cluster refuses commands for other namespaces, and a refusal here would reveal what is in them.
+    # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
     if not (held := [key for key in list_held_apps(state) if reach.holds(state.apps[key].spec.namespace)]):
         return
     draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("data-holds", 1))
@@ -38,7 +38,7 @@ def _is_replaced(before: State, after: State, key: str) -> bool:
         return True
     is_rotated = newest_versions(before, old.spec) != newest_versions(after, old.spec)
     if is_rotated and before.feature_level < DATA_HOLDS:
-        # A leader of the previous version would replace the container for the new version.
+        # A leader of the previous release would replace the container to apply the newer version.
         return True
     kept = {task.id for task in list_held_tasks(after, key)}
     is_ended = any(task.id not in kept for task in list_held_tasks(before, key))

@@ -1,4 +1,4 @@
-"""Keeps the data of volumes on the nodes of their tenant, wherever a user's request puts it."""
+"""Rejects API requests that would put a volume's data on a node outside its tenant."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from consensus.store.state import State
 
 
 def may_hold(state: State, namespace: str, node_id: str) -> bool:
-    """Return whether data of the namespace may be on the node. Commands report nodes that do not exist."""
+    """Return whether the node may store the namespace's data. Unknown nodes pass, since commands report them."""
     return node_id not in state.nodes or state.nodes[node_id].belongs_to(state.find_node_tenant(namespace))
 
 
 def require_place(state: State, namespace: str, node_id: str) -> None:
-    """Raise Conflict if data of the namespace must not come to the node."""
+    """Raise Conflict if the node may not store the namespace's data."""
     if not may_hold(state, namespace, node_id):
         tenant = state.find_node_tenant(namespace)
         wanted = f"has the label {TENANT_LABEL}={tenant}" if tenant else "is not reserved for a tenant"
@@ -25,7 +25,7 @@ def require_place(state: State, namespace: str, node_id: str) -> None:
 
 
 def admit_placement(state: State, command: commands.AnyCommand) -> None:
-    """Raise Conflict if the command gives a volume a node of another tenant. Data that is there already may stay."""
+    """Raise Conflict if the command places a volume on another tenant's node. Data already there may stay."""
     for namespace, node_id in _list_places(state, command):
         require_place(state, namespace, node_id)
 

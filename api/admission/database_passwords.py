@@ -1,4 +1,4 @@
-"""Checks a new value of the secret that holds an added database's password. Pure."""
+"""Validates a new value for the secret that holds the password of a database added to a stack. Does no I/O."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from consensus.queries.database_passwords import find_following_server, find_ser
 from consensus.store.state import State
 
 _PASSWORD = re.compile(rb"(?!-)[A-Za-z0-9._~!$&()*+,;=-]{1,256}")
-"""URLs contain the password unescaped, and Redis gets it as an argument."""
+"""The allowed passwords. They appear unescaped in URLs, and Redis receives its password as an argument."""
 
 
 def admit_password(state: State, secret: Secret, value: bytes) -> list[str]:
-    """Return a warning that says what the new value does; nothing for other secrets. Raises InvalidRequest."""
+    """Validate a new database password, and return a warning about its effect. Raises InvalidRequest.
+
+    Returns no warnings for secrets that are not database passwords.
+    """
     if (server := find_server(state, secret)) is None:
         return []
     name = short(server.name)

@@ -1,7 +1,7 @@
-"""Asks the security policies about the images of a request, before its command is proposed.
+"""Checks a request's images against the security policies before its command is proposed.
 
-The cluster refuses images when it applies the command. Here, images without a result are scanned first if a policy
-could refuse them, and the warnings for the answer are collected.
+The cluster rejects images when it applies the command. This module first scans any unscanned images that a policy could
+reject, and collects the warnings for the response.
 """
 
 from __future__ import annotations
@@ -25,19 +25,20 @@ from runtime.scanning.gateway import ScanGateway
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 WAIT_S = 20.0
-"""For scans. Clients wait 30 s for an answer, and repeat requests that get status 503."""
+"""How long to wait for scans. Clients wait 30 s for a response, and retry requests that get status 503."""
 AGAIN_S = 5.0
 
 
 async def check(
     deps: Deps, state: State, reach: Sequence[Reach | None], command: AnyCommand, *, may_wait: bool = True
 ) -> list[str]:
-    """Return the warnings of the policies. With `may_wait`, missing results are waited for.
+    """Return the policies' warnings about the command's images. If `may_wait`, first wait for missing scans.
 
-    `reach`: the namespaces whose logins and policies serve the command, or each command of a batch; None: all. The
-    cluster refuses commands for others.
+    `reach` gives the namespaces whose credentials and policies apply to the command, or to each command of a batch;
+    None means all. The cluster rejects commands for other namespaces.
 
-    Raises Unavailable if a policy requires a result that there is not yet, and Conflict if there cannot be one.
+    Raises Unavailable if a policy requires a scan result that is not available yet, and Conflict if the image cannot be
+    scanned.
     """
     if not state.image_scans and not state.image_policies:
         return []
@@ -60,10 +61,10 @@ async def check(
 
 
 def _describe_partial_scans(state: State, parts: Iterable[Brought], scans: Mapping[str, ImageScan]) -> Iterator[str]:
-    """Yield warnings for the images that policies let pass although public libraries may be unscanned."""
+    """Yield warnings for images that the policies allow although some public libraries may be unscanned."""
     for part in parts:
         policies = image_policy.list_policies(state, part.namespace)
-        # Other policies object by themselves, unless the cluster cannot record the gap yet.
+        # Stricter policies report partial scans themselves, unless the cluster cannot record the gap yet.
         is_silent = all(each.unscanned == "allow" for each in policies) or state.feature_level < UNIDENTIFIED_ARCHIVES
         for image in part.images:
             scan = scans.get(scan_key(image)) or state.image_scans.get(scan_key(image))
@@ -72,7 +73,7 @@ def _describe_partial_scans(state: State, parts: Iterable[Brought], scans: Mappi
 
 
 async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brought]) -> dict[str, ImageScan]:
-    """Scan the images without a whole result where a policy is enforced. Returns the results by `scan_key`."""
+    """Scan the images that lack a complete result where a policy is enforced. Return results by `scan_key`."""
     scans: dict[str, ImageScan] = {}
     problems: dict[str, GatewayError] = {}
     wanted: dict[tuple[str, str], SecurityPolicy | None] = {}
@@ -95,7 +96,7 @@ async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brou
             for image, namespace in wanted:
                 nursery.start_soon(scan, image, namespace)
     for (image, _), policy in wanted.items():
-        # The cluster decides by a partial result that cannot be improved now.
+        # If a partial result cannot be improved now, the cluster decides with that result.
         has_result = scan_key(image) in scans or (image in problems and scan_key(image) in state.image_scans)
         if policy is not None and not has_result:
             raise _make_unscanned_error(policy, image.partition("@")[0], problems.get(image))
@@ -103,13 +104,16 @@ async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[Brou
 
 
 def _needs_scan(state: State, image: str, strict: SecurityPolicy | None) -> bool:
-    """Return whether there is no result, or one that `strict` refuses although the Java database may have arrived."""
+    """Return whether the image has no scan, or a partial scan that the policy `strict` would reject.
+
+    A rescan may complete it, since the Java database may have been downloaded in the meantime.
+    """
     scan = state.image_scans.get(scan_key(image))
     return scan is None or (scan.is_partial and strict is not None)
 
 
 def _make_unscanned_error(policy: SecurityPolicy, image: str, problem: GatewayError | None) -> ApiError:
-    """Return the error for an image without a scan. `problem`: why there is no result; None while the scan goes on."""
+    """Return the error for an unscanned image. `problem` is the scan's failure, or None if it is still running."""
     text = f"security policy {policy.id!r} requires a scan of image {image}"
     if problem is None:
         return Unavailable(f"{text}, which is still running; try again", retry_after_s=AGAIN_S)

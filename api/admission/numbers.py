@@ -1,7 +1,7 @@
-"""Warns of numbers that would delete history, end a protection or fill a limit at once. Pure.
+"""Warns about request values that would immediately delete history, disable a protection or exhaust a limit.
 
-They are accepted, because scripts may mean them. A test finds each number of the API that has no rule here, and is not
-listed there as harmless.
+Such values are still accepted, because scripts may set them on purpose. A test fails for any numeric API field that has
+no rule here and is not listed in the test as harmless. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _MOST_WARNINGS = 20
 
 
 class Rule(Struct, frozen=True):
-    """Values below `least` or above `most` have `effect`. With `zero_lifts`, 0 means that there is no limit."""
+    """The safe range of a numeric field. Values below `least` or above `most` cause a warning about `effect`.
+
+    If `zero_lifts` is true, 0 means no limit and causes no warning.
+    """
 
     kind: Literal["duration", "size", "count"]
     least: float
@@ -87,7 +90,7 @@ RULES: Mapping[tuple[str, str], Rule] = {
         for field in ("session_lifetime", "offline_lifetime")
     },
 }
-"""By the name of a Struct of a request, and its field."""
+"""The rules, keyed by the name of a request Struct and its field."""
 SETTINGS: Mapping[str, Rule] = {
     "images.max_unused_s": Rule("duration", 10 * _MINUTE_S, "nodes delete the images that a rollback needs"),
     "images.min_free": Rule("count", 0, "nodes delete every unused image", most=0.6),
@@ -106,13 +109,13 @@ _STEP = re.compile(r"/0*([0-9]+)")
 
 
 def judge_body(body: object) -> list[str]:
-    """Return the warnings about a request's decoded body."""
+    """Return the warnings about risky values in a request's decoded body."""
     warnings = list(_judge_value(body, "")) if isinstance(body, Struct) and _list_judged(type(body)) else []
     return warnings[:_MOST_WARNINGS]
 
 
 def judge_command(command: AnyCommand) -> list[str]:
-    """Return the warnings about a setting, whose key is not in the body."""
+    """Return the warnings about a command that changes a setting, whose key is not in the request body."""
     if isinstance(command, SetSetting) and command.key in SETTINGS:
         return list(_judge(command.key, command.value, SETTINGS[command.key], has_units=False))
     return []
@@ -124,7 +127,7 @@ def _is_judged(kind: type[Struct], name: str) -> bool:
 
 @cache
 def _list_judged(kind: type[Struct]) -> list[str]:
-    """Return the fields that have a rule, or may contain some that have. A body may have thousands of others."""
+    """Return the fields that have a rule or may contain nested fields that do. A body may have thousands of others."""
 
     def has_rule(inner: type[Struct]) -> bool:
         return any(_is_judged(inner, name) for name in inner.__struct_fields__)
@@ -159,7 +162,7 @@ def _judge(field: str, value: object, rule: Rule, *, has_units: bool = True) -> 
     try:
         amount = float({"duration": duration_s, "size": memory_bytes, "count": float}[rule.kind](value))  # type: ignore[operator]
     except (ValueError, OverflowError):
-        return  # The request is refused for it.
+        return  # The value is invalid, so the request is rejected elsewhere.
     if rule.least <= amount <= rule.most or (rule.zero_lifts and not amount):
         return
     text = str(value).strip()[:40]
@@ -172,7 +175,7 @@ def _judge(field: str, value: object, rule: Rule, *, has_units: bool = True) -> 
 
 
 def _guess(text: str, amount: float, rule: Rule, *, has_units: bool) -> str:
-    """Return the end of a warning, with what the user has probably meant."""
+    """Return a hint, to append to a warning, about the unit that the user probably meant."""
     if rule.kind == "size":
         return f"; for megabytes write {text}M, for gigabytes {text}G" if text.isdecimal() else ""
     if not has_units:

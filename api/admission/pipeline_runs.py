@@ -1,4 +1,7 @@
-"""What a run that deploys a stack may ask of the API, besides the limits of `Identity.reach`, and who may steer it."""
+"""Restricts the API calls of a pipeline run that deploys a stack, and who may influence what it deploys.
+
+These checks are in addition to the namespace limits of `Identity.reach`.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +48,11 @@ _REQUESTS = frozenset(
         "GET /stream/events",
     }
 )
-"""The requests of a deploy. Others could outlast the run, such as one for a new API key."""
+"""The requests that a deploy needs. Others could have effects that outlast the run, such as creating an API key."""
 
 
 def authorise_request(identity: Identity, operation: str) -> None:
-    """Raise PermissionDenied if a run sends a request that is no part of a deploy."""
+    """Raise PermissionDenied if a pipeline run sends a request that is not part of a deploy."""
     if identity.run is not None and operation not in _REQUESTS:
         raise PermissionDenied(f"{operation} is not part of a stack's deploy")
 
@@ -74,9 +77,9 @@ def admit_from_run(state: State, identity: Identity, command: commands.AnyComman
 
 
 def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> None:
-    """Raise PermissionDenied if `command` deploys, with another's rights, a commit from before they saved the stack.
+    """Raise PermissionDenied if `command` would redeploy an old commit with another user's permissions.
 
-    It may be from a branch that an earlier owner has named.
+    A commit from before the stack's owner last saved its settings may come from a branch that an earlier owner chose.
     """
     match command:
         case commands.RollBackPipeline():
@@ -104,9 +107,9 @@ def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> 
 
 
 def admit_variables(state: State, author: Author, command: commands.AnyCommand, now_s: float) -> None:
-    """Raise PermissionDenied if `command` sets variables of a stack that has more power over nodes.
+    """Raise PermissionDenied if `command` sets variables of a stack that has more node access than the author.
 
-    A variable can name a path to mount, or the image of a privileged service.
+    A variable can select a host path to mount, or the image of a privileged service.
     """
     match command:
         case commands.CreateSecret():
@@ -116,7 +119,7 @@ def admit_variables(state: State, author: Author, command: commands.AnyCommand, 
         case _:
             return
     pipeline = find_stack_pipeline(state, secret.namespace)
-    # The cluster refuses commands for other namespaces, and a refusal here would tell what is in them.
+    # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
     if pipeline is None or author.may_change_nodes or not author.reach.holds(secret.namespace):
         return
     config = pipeline.spec.stack_config

@@ -1,7 +1,7 @@
-"""Refuses changes that would give a container a secret reference as literal text.
+"""Rejects changes that would pass an unresolved secret reference to a container as literal text.
 
-The references that an app or job has already only cause a warning, so that it can still be scaled and updated. The
-check is not part of applying a command, because log entries must keep their effect and secrets are sealed there.
+References that an app or job already has cause only a warning, so that it can still be scaled and updated. The check is
+not part of applying a command, because log entries must keep their effect, and secrets are encrypted there.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 _Update = tuple[WorkloadSpec, WorkloadSpec | None]
-"""A spec, and the one that it replaces."""
+"""A new spec, and the spec that it replaces, if any."""
 
 
 def admit_references(state: State, reach: Reach, command: commands.AnyCommand, open_secret: OpenSecret) -> list[str]:
-    """Check the specs that `command` would run, as `admit_spec` does."""
+    """Check each spec that `command` would run with `admit_spec`, and return the warnings."""
     if isinstance(command, commands.Batch):
         return [warning for part in command.commands for warning in admit_references(state, reach, part, open_secret)]
     if isinstance(command, commands.CreatePipeline | commands.UpdatePipeline):
@@ -41,18 +41,18 @@ def admit_references(state: State, reach: Reach, command: commands.AnyCommand, o
         refuse_any_reference(pipeline.build_config.build_args, "build_config.build_args")
     warnings: list[str] = []
     for spec, before in _list_updates(state, command):
-        # The cluster refuses commands for other namespaces, and a refusal here would reveal what is in them.
+        # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
         if reach.holds(spec.namespace) and (before is None or reach.holds(before.namespace)):
             warnings += admit_spec(state, spec, before, open_secret)
     return list(dict.fromkeys(warnings))
 
 
 def admit_spec(state: State, spec: WorkloadSpec, before: WorkloadSpec | None, open_secret: OpenSecret) -> list[str]:
-    """Return a warning if `spec` keeps unresolved references in the fields of `before`.
+    """Check `spec` for unresolved references. Return a warning if it only keeps those that `before` already had.
 
     Raises:
-        UnresolvedReference: it adds one.
-        Unavailable: this node cannot read a secret that it adds.
+        UnresolvedReference: the spec adds a new unresolved reference.
+        Unavailable: this node cannot read a secret that the spec adds.
     """
     found = list(references.find_in_fields(spec))
     known = set(map(_identify, references.find_in_fields(before))) if found else set()
@@ -70,22 +70,26 @@ def admit_spec(state: State, spec: WorkloadSpec, before: WorkloadSpec | None, op
 
 
 def admit_content(state: State, table: str, key: str, field: str, content: bytes) -> None:
-    """Check a new version of a secret or config file, which its users get without a deploy.
+    """Reject references in a new version of a secret or config file, which containers receive without a deploy.
 
-    One that nothing uses is checked when a container mounts it: a stack's stored files hold references on purpose.
+    An unused secret or file is checked only when a container mounts it, because a stack's stored files contain
+    references on purpose.
     """
     if any(references.find_in_content(content, field)) and list_users(state, table, key):
         refuse_any_reference(content.decode(errors="replace"), field)
 
 
 def refuse_any_reference(value: object, place: str) -> None:
-    """Raise UnresolvedReference if `value`, in which nothing expands references, has one."""
+    """Raise UnresolvedReference if `value` contains a reference. Use this where references are never expanded."""
     if found := list(references.find_in_fields(value, place)):
         raise UnresolvedReference(f"{references.describe(found)}. {references.advise_removal(found)}")
 
 
 def _identify(reference: Unresolved) -> tuple[str, str]:
-    """Ignore the position in the innermost list, which changes when a command gets another argument."""
+    """Return a comparison key for a reference, ignoring its index in the innermost list.
+
+    That index changes when a command gets another argument.
+    """
     return re.sub(r"\[[0-9]+\]\Z", "", reference.place), reference.variable
 
 
@@ -122,7 +126,7 @@ def _apply_change(before: AppSpec, change: Change, strategy: Strategy | None) ->
 
 
 def _apply_pipeline(state: State, pipeline: Pipeline) -> Iterator[_Update]:
-    """Yield what the pipeline's runs would deploy, which they do without a request."""
+    """Yield the specs that the pipeline's runs would deploy, since those deploys involve no API request."""
     if (config := pipeline.spec.deployment_config) is not None:
         app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
         before = AppSpec(name=pipeline.app, namespace=pipeline.namespace, image="") if app is None else app.spec

@@ -5,11 +5,11 @@ tokens.py         JWTs
 oidc/             OpenID Connect logins
 api_keys.py       API keys
 run_tokens.py     tokens for pipeline runs that deploy stacks; run_identity.py: their permissions
-deploy_identity.py  the permissions of the later steps of a stack deploy
-passwords.py      password hashes; weak_passwords.py: the passwords that are refused
+deploy_identity.py  the identity under which the later steps of a stack deploy run
+passwords.py      password hashing; weak_passwords.py: rejects weak passwords
 totp.py           TOTP codes for two-factor authentication
-revocable.py      ends uploads and downloads after a revocation
+revocable.py      aborts uploads and downloads when their credentials are revoked
 lockout.py        throttles password guessing
-journal.py        audit records of requests that propose no command: logins, denials, uses of API keys
-rate_limits.py    the rate limits: per IP address and minute, and per user or API key and hour
+journal.py        audit records for requests that propose no command: logins, denials and uses of API keys
+rate_limits.py    rate limits per IP address per minute, and per user or API key per hour
 """

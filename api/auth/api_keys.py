@@ -1,4 +1,7 @@
-"""API keys: ``hmk_<id>_<secret>``. Only the SHA-256 of the secret is stored, which is safe for 256 random bits."""
+"""Creates and verifies API keys of the form ``hmk_<id>_<secret>``.
+
+Only the SHA-256 of the secret is stored, which is safe because the secret has 256 random bits.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,9 @@ PREFIX = "hmk_"
 
 
 def mint(seed: bytes | None = None) -> tuple[str, str, str]:
-    """Creates a key. Returns its id, the complete key for the user, and the hash to store.
+    """Create an API key, and return its ID, the complete key for the user, and the hash to store.
 
-    The same secret `seed` of 32 bytes gives the same key, so that a retried request gets the same response.
+    The same secret 32-byte `seed` yields the same key, so that a retried request gets the same response.
     """
     source = secrets.token_bytes(32) if seed is None else seed
     key_id = hashlib.sha256(b"id" + source).hexdigest()[:12]
@@ -30,7 +33,7 @@ def secret_hash(secret: str) -> str:
 
 
 def read(text: str, *, state: State, now_s: float) -> ApiKey:
-    """The stored key for `text`, the complete key from the client.
+    """Verify `text`, the complete key from a client, and return the stored key.
 
     Raises:
         AuthenticationFailed: the key is unknown or has expired.

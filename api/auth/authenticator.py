@@ -36,10 +36,10 @@ class _Verified(Struct, frozen=True):
 
 
 class Authenticator:
-    """Checks credentials against the replica.
+    """Verifies credentials against the local cluster state.
 
-    A correct password is cached for `REMEMBER_S` under a keyed hash, so that clients with HTTP Basic do not cost an
-    argon2 hash for each request. A change of the user's password or role invalidates the cache entry at once.
+    A correct password is cached for `REMEMBER_S` under a keyed hash, so that HTTP Basic clients do not cost an argon2
+    hash per request. A change to the user's password or role invalidates the cache entry immediately.
     """
 
     def __init__(self, deps: Deps, journal: Journal, catch_up: CatchUp) -> None:
@@ -53,7 +53,7 @@ class Authenticator:
         self._decoy_hash: str | None = None
 
     async def identify(self, authorization: str | None, address: str) -> Identity:
-        """Raises AuthenticationFailed, LockedOut."""
+        """Return the identity for an Authorization header. Raises AuthenticationFailed or LockedOut."""
         if not authorization:
             raise AuthenticationFailed("credentials are required: a token, an API key, or a user name and password")
         token, login = bearer(authorization), basic(authorization)
@@ -68,7 +68,7 @@ class Authenticator:
         state = self._deps.replica.state
         if find_second_factor(state, user.id) is None:
             return _identity(state, user)
-        # An admin may just have removed the second factor at another node.
+        # An admin may have just removed the second factor through another node.
         if await self._learned(state):
             return await self._identify_password(username, password, address)
         error = AuthenticationFailed(
@@ -80,7 +80,7 @@ class Authenticator:
         raise error
 
     async def identify_bearer(self, token: str) -> Identity:
-        """As `identify_token`, but a token that this replica does not know yet is not refused."""
+        """Like `identify_token`, but catch up with the leader before rejecting a token that this node does not know."""
         state = self._deps.replica.state
         try:
             return self.identify_token(token)
@@ -90,22 +90,22 @@ class Authenticator:
             return self.identify_token(token)
 
     async def _learned(self, state: State) -> bool:
-        """Whether the leader knows other users or keys than those in `state`, by which credentials were refused."""
+        """Catch up with the leader, and return whether its users, keys or login providers differ from `state`."""
         now = await self._catch_up.find_newer(state)
         tables = ("users", "api_keys", "provider_users", "login_providers")
         return now is not None and any(getattr(now, table) is not getattr(state, table) for table in tables)
 
     def identify_token(self, token: str) -> Identity:
-        """The identity for a JWT or an API key. Raises AuthenticationFailed, Unavailable."""
+        """Return the identity for a JWT or an API key. Raises AuthenticationFailed or Unavailable."""
         try:
             return self._identify_token(token)
         except AuthenticationFailed as error:
             raise self._refusal(error) from None
 
     def watch(self, identity: Identity, token: str | None, need: Need) -> Callable[[], bool]:
-        """Returns a function that checks whether the credentials are still valid, and allow `need` where they did.
+        """Return a function that checks whether the credentials still grant `need` with the same scope as now.
 
-        `token` is the JWT or API key of the request, or None if it had a password.
+        `token` is the request's JWT or API key, or None if it used a password.
         """
         reach = identity.reach(need)
 
@@ -137,7 +137,7 @@ class Authenticator:
         return _identity(state, tokens.check(claims, state=state, now_s=now_s), claims)
 
     def _claims(self, token: str) -> tokens.TokenClaims:
-        """The claims of `token`. Its signature is checked only once while the signing key is valid."""
+        """Return the claims of `token`. The signature check is cached for as long as the signing key stays valid."""
         keys = self._deps.token_keys()
         known = self._tokens.get(token)
         if known is not None and known[0] in keys:
@@ -154,7 +154,7 @@ class Authenticator:
         Raises:
             AuthenticationFailed: the name or the password is wrong. Both take the same time, so that a client cannot
                 find out which names exist.
-            LockedOut: there were too many wrong passwords before.
+            LockedOut: too many wrong passwords were tried recently.
         """
         state = self._deps.replica.state
         user = state.find_user(username)
@@ -183,7 +183,7 @@ class Authenticator:
         return await self._deps.passwords.verify(password_hash, password)
 
     def _refusal(self, error: AuthenticationFailed) -> ApiError:
-        """`error`, or Unavailable while the replica may lack the credentials: it is empty when a daemon starts."""
+        """Return `error`, or Unavailable if the local state may still lack the credentials, as just after a start."""
         if self._deps.cluster.last_leader_contact_s is None or not self._deps.replica.state.users:
             return Unavailable("this node has not caught up with its cluster yet, so it cannot check these credentials")
         return error
@@ -209,13 +209,16 @@ class Authenticator:
 
 
 def bearer(authorization: str | None) -> str | None:
-    """The token in an Authorization header, or None."""
+    """Return the bearer token from an Authorization header, or None."""
     scheme, _, token = (authorization or "").strip().partition(" ")
     return token.strip() if scheme.lower() == "bearer" else None
 
 
 def basic(authorization: str | None) -> tuple[str, str] | None:
-    """The user name and the password in an Authorization header, or None. Raises AuthenticationFailed."""
+    """Return the user name and password from a Basic Authorization header, or None for other schemes.
+
+    Raises AuthenticationFailed if the header is malformed.
+    """
     scheme, _, credentials = (authorization or "").strip().partition(" ")
     if scheme.lower() != "basic":
         return None
@@ -258,7 +261,7 @@ def _key_identity(token: str, state: State, now_s: float) -> Identity:
         user_id=owner.id,
         username=owner.username,
         role=key.role,
-        # An API key never allows more than its owner and its ancestors may do now.
+        # An API key never grants more than its owner and its parent keys currently may do.
         grants=(grants.of_user(state, owner), *(grants.of_key(state, each) for each in keys)),
         credentials_version=owner.credentials_version,
         keys=keys,

@@ -1,4 +1,4 @@
-"""The permissions with which the leader executes the later steps of a stack deploy."""
+"""Builds the identities under which the leader executes the later steps of a stack deploy, or rolls it back."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from consensus.store.state import State
 
 
 def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
-    """Return the author with their present permissions, but no more than the request had. Raises PermissionDenied."""
+    """Return the author's identity with their current permissions, capped at those of the original request.
+
+    Raises PermissionDenied if the author's account or API key is no longer valid.
+    """
     person, rights = row.author.person, row.author.rights
     if owners.explain_absence(state, person, now_s):
         raise PermissionDenied(
@@ -40,15 +43,16 @@ def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
 
 
 def identify_recovery(state: State, row: StackDeploy) -> Identity:
-    """Return the permissions that the deploy was submitted with, whatever has become of its author.
+    """Return an identity for rollbacks, with the deploy's original permissions regardless of its author's status.
 
-    A rollback only restores what ran before. If it needed the author, an expired API key would leave a stack broken.
+    A rollback only restores what ran before. If it depended on the author, an expired API key would leave a stack
+    broken.
     """
     rights = row.author.rights
     role = Role.ADMIN if rights == "nodes" else Role.OPERATOR
     grant = grants.of_roles(state, [role])
     if rights == "namespaces":
-        # Network policies have no namespace. The checkpoint has only those that a deploy was allowed to change.
+        # Network policies have no namespace. The checkpoint contains only those that a deploy was allowed to change.
         policies = grants.Allowed(ANY, "network-policies", EVERYWHERE)
         grant = replace(grants.of_namespaces(role, [row.stack]), permissions=(policies,))
     return Identity(
@@ -63,7 +67,10 @@ def identify_recovery(state: State, row: StackDeploy) -> Identity:
 
 
 def _find_scope(row: StackDeploy, *, has_power: bool) -> RunScope | None:
-    """Return the limits of the run that submitted the deploy. It has no id, because the deploy outlasts the run."""
+    """Return the scope of the pipeline run that submitted the deploy, if any.
+
+    The scope has no run ID, because the deploy outlasts the run.
+    """
     if not row.source.run_id:
         return None
     return RunScope(id="", attempt=0, pipeline=row.source.pipeline, namespace=row.stack, node_power=has_power)

@@ -1,4 +1,4 @@
-"""An authenticated client."""
+"""The identity of an authenticated API client, and the permission checks based on it."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ from consensus.store.state import State
 
 
 class RunScope(Struct, frozen=True, kw_only=True):
-    """The attempt of a pipeline's run that deploys a stack in the name of its owner.
+    """The scope of a pipeline run attempt that deploys a stack on behalf of the stack's owner.
 
     Attributes:
-        node_power: whether it has power over nodes, which the owner's own does not decide.
-        may_be_granted: whether an admin could give its pipeline that power.
+        node_power: whether the run may give containers access to their nodes. This is independent of the owner's own
+            permissions.
+        may_be_granted: whether an admin could grant that access to the run's pipeline.
     """
 
     id: str
@@ -31,9 +32,9 @@ class RunScope(Struct, frozen=True, kw_only=True):
     may_be_granted: bool = False
 
     def limit(self, need: Need) -> Reach:
-        """Return where a run may do what `need` describes, if its owner may.
+        """Return the namespaces in which a run may exercise `need`, provided that its owner may.
 
-        `api.admission.pipeline_runs` has more limits.
+        `api.admission.pipeline_runs` applies further limits.
         """
         if need.access <= Access.SELF or need.resource == "network-policies":
             return EVERYWHERE
@@ -43,11 +44,11 @@ class RunScope(Struct, frozen=True, kw_only=True):
 
 
 class InputLimit(Struct, frozen=True):
-    """Takes power over nodes from a request that reuses what a user without it has stored.
+    """Removes node access from a request that reuses input stored by a user who lacks that access.
 
     Attributes:
-        reach: the namespaces that the request keeps.
-        approval: the command with which an admin lifts the limit.
+        reach: the namespaces in which the request keeps its permissions.
+        approval: the command that an admin runs to lift the limit.
     """
 
     reach: Reach
@@ -63,22 +64,24 @@ class InputLimit(Struct, frozen=True):
 ENROLMENT = frozenset(
     {"GET /auth/me", "POST /auth/logout", "POST /auth/totp", "POST /auth/totp/confirm", "WS /requests"}
 )
-"""The operations of a user who lacks a required second factor. Each request on the socket is checked by itself."""
+"""The only operations allowed to a user who lacks a required second factor. Each request on the WebSocket is checked
+separately.
+"""
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    """The user who sent a request.
+    """The authenticated user who sent a request.
 
     Attributes:
-        grants: every grant must allow an operation. The first is the user's. An API key adds its own, and one for each
-            of its ancestors.
-        credentials_version: the user's, at the time of the authentication.
-        token_id: set if the user authenticated with a JWT; `token_expires_at_s` likewise.
-        keys: the API key of the request, its parent and so on; empty for a token or a password.
-        login: how the user proved who they are, and `session_id` in which session; see `AuditNote`.
+        grants: the permission sets, all of which must allow an operation. The first is the user's. An API key adds its
+            own, and one for each of its ancestors.
+        credentials_version: the user's credentials version at the time of authentication.
+        token_id: set if the user authenticated with a JWT, as is `token_expires_at_s`.
+        keys: the request's API key, followed by its ancestors; empty for a token or a password.
+        login: how the user authenticated. `session_id` identifies the session; see `AuditNote`.
         must_enrol: whether the user lacks a required second factor. The grant then allows nothing.
-        run: set if the request comes from a run that deploys a stack of this user.
-        input_limits: from the stored inputs that the request has read so far.
+        run: set if the request comes from a pipeline run that deploys one of this user's stacks.
+        input_limits: the limits imposed by the stored inputs that the request has read so far.
     """
 
     user_id: str
@@ -97,7 +100,9 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     @property
     def without_run(self) -> Identity:
-        """The user alone, whose rights decide whether builds are confined."""
+        """This identity without its pipeline run scope. The user's own permissions decide whether builds are
+        confined.
+        """
         return self if self.run is None else replace(self, run=None)
 
     @property
@@ -106,12 +111,12 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     @property
     def key_expires_at_s(self) -> float | None:
-        """The end of the request's API key (Unix time); None if it has no end, or the request has no key."""
+        """When the request's API key expires, in Unix time; None if it never does or the request has no key."""
         return self.keys[0].expires_at_s if self.keys else None
 
     @property
     def has_all_rights_of_user(self) -> bool:
-        """Whether the API key of the request, if there is one, restricts nothing."""
+        """Whether the request has all of the user's permissions, that is, no API key restricts them."""
         of_user = self.grants[0]
         return all(
             grant.access is Access.ADMIN
@@ -124,7 +129,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         )
 
     def is_revoked(self, state: State) -> bool:
-        """Whether somebody has ended these credentials since the authentication. Their expiry does not count."""
+        """Return whether these credentials have been revoked since authentication. Expiry does not count."""
         if self.run is not None and not state.is_attempt_running(self.run.id, self.run.attempt):
             return True
         return self.token_id in state.revoked_tokens or state.has_revoked(
@@ -132,7 +137,10 @@ class Identity(Struct, frozen=True, kw_only=True):
         )
 
     def bind(self, origin: Origin, state: State) -> Origin:
-        """`origin` with these credentials, for the audit log, and so that its command is refused after their end."""
+        """Return `origin` with these credentials attached.
+
+        They appear in the audit log, and make the cluster reject the command if they have been revoked.
+        """
         if state.feature_level < BOUND_CREDENTIALS:
             return origin
         origin = replace(origin, login=self.login, session_id=self.session_id)
@@ -147,7 +155,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         return min(grant.access for grant in self.grants)
 
     def reach(self, need: Need) -> Reach:
-        """The namespaces in which the user may do what `need` describes."""
+        """Return the namespaces in which the user has the permission `need`."""
         reach = EVERYWHERE if self.run is None else self.run.limit(need)
         for grant in self.grants:
             reach &= grant.reach(need)
@@ -156,22 +164,24 @@ class Identity(Struct, frozen=True, kw_only=True):
         return reach
 
     def authorise(self, need: Need) -> Reach:
-        """As `reach`, but raises PermissionDenied, which names the missing permission, if there is no namespace."""
+        """Like `reach`, but raise PermissionDenied, naming the missing permission, if no namespace is allowed."""
         reach = self.reach(need)
         if reach.nowhere:
             raise self._denied(need)
         return reach
 
     def authorise_in(self, need: Need, namespace: str | None) -> None:
-        """Raises PermissionDenied, which names the missing permission, if the user lacks `need` in `namespace`.
+        """Raise PermissionDenied, naming the missing permission, if the user lacks `need` in `namespace`.
 
-        `namespace` None is for resources that belong to no namespace.
+        Pass None as `namespace` for resources that belong to no namespace.
         """
         if not self.reach(need).holds(namespace):
             raise self._denied(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
 
     def require_enrolled(self, operation: str = "") -> None:
-        """Raise PermissionDenied if the user lacks a required second factor, unless `operation` helps to set it up."""
+        """Raise PermissionDenied if the user lacks a required second factor, unless `operation` is part of its
+        setup.
+        """
         if self.must_enrol and operation not in ENROLMENT:
             raise PermissionDenied(
                 f"this cluster requires two-factor authentication, which {self.username} has not set up:"

@@ -1,6 +1,6 @@
-"""Audit records of requests that propose no command: logins, denials, uses of API keys.
+"""Audit records for requests that propose no command, such as logins, denials and uses of API keys.
 
-The log entry of a command writes its own audit record (consensus/apply/origin.py). The records here are collected and
+A command's log entry writes its own audit record (consensus/apply/origin.py). The records here are buffered, and
 proposed in batches.
 """
 
@@ -27,7 +27,10 @@ _MAX_TEXT = 200
 
 
 class Journal:
-    """Collects notes until `run` proposes them. Beyond `MAX_WAITING`, new ones go only to the node's own log."""
+    """Buffers audit records until `run` proposes them.
+
+    Once `MAX_WAITING` records are buffered, new ones are written only to the node's own log.
+    """
 
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
@@ -48,7 +51,7 @@ class Journal:
         login: str = "",
         session_id: str = "",
     ) -> None:
-        """Add a note. The arguments are the fields of `AuditNote`."""
+        """Add an audit record. The arguments are the fields of `AuditNote`."""
         state = self._deps.replica.state
         if state.feature_level < BOUND_CREDENTIALS:
             key_id = login = session_id = ""
@@ -75,7 +78,7 @@ class Journal:
     def note_request(
         self, identity: Identity, *, address: str, action: str, target: str, outcome: str, message: str
     ) -> None:
-        """Add a note about an authenticated request, with its key or login."""
+        """Add an audit record for an authenticated request, including its API key or login."""
         self.note(
             user_id=identity.user_id,
             address=address,
@@ -102,7 +105,7 @@ class Journal:
             await self.flush()
 
     async def flush(self) -> None:
-        """Propose the waiting notes. If the cluster cannot commit them now, they wait for the next call."""
+        """Propose the buffered records. If the cluster cannot commit them now, they are kept for the next call."""
         batch = MAX_BATCH
         while self._notes or self._key_uses:
             notes, uses = self._notes[:batch], dict(self._key_uses)
@@ -112,7 +115,7 @@ class Journal:
                 log.info("audit_notes_wait", notes=len(self._notes), error=str(error))
                 return
             if isinstance(committed.outcome, Refusal):
-                # Go on one by one, and give up only the note that cannot be stored.
+                # Continue one record at a time, so that only the record that cannot be stored is dropped.
                 if len(notes) > 1:
                     batch = 1
                     continue

@@ -1,8 +1,8 @@
-"""Slows down attempts to guess passwords: after several failures, the wait doubles with each further one.
+"""Throttles password guessing: after several failures, the required wait doubles with each further failure.
 
-Failures are counted for a user at an address, for an address, and for a user at any address. The last rule applies
-later and with shorter waits, so that an attacker cannot lock out a user for long. Each node counts on its own. Pure:
-callers pass the time.
+Failures are counted per user and address, per address, and per user across all addresses. The last rule starts later
+and has shorter waits, so that an attacker cannot lock a user out for long. Each node counts separately. This module
+does no I/O; callers pass in the time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FORGET_S = 900.0
 
 
 class _Rule(Struct, frozen=True):
-    """Failure number `free` is the first that causes a wait: 1 s, and then 2 s, 4 s … up to `longest_s`."""
+    """A backoff rule. Failure number `free` causes the first wait, of 1 s, which then doubles up to `longest_s`."""
 
     free: int
     longest_s: float
@@ -37,17 +37,17 @@ class _Failures(Struct):
 
 
 class Lockout:
-    """Counts failures, for the `MAX_KEYS` users and addresses with the most recent ones."""
+    """Counts login failures, keeping only the `MAX_KEYS` users and addresses that failed most recently."""
 
     def __init__(self) -> None:
         self._failures: OrderedDict[str, _Failures] = OrderedDict()
 
     def wait_s(self, username: str, address: str, now_s: float) -> float:
-        """The time until the next attempt is allowed; 0 if it is allowed now."""
+        """Return the seconds until the next attempt is allowed, or 0 if it is allowed now."""
         waits = (
             known.until_s - now_s
             for key, rule in _keys(username, address)
-            # A longer wait is from before the clock was set back.
+            # Ignore longer waits, which date from before the clock was set back.
             if (known := self._failures.get(key)) is not None and known.until_s <= now_s + rule.longest_s + TOLERANCE_S
         )
         return max(0.0, *waits, 0.0)
@@ -66,9 +66,9 @@ class Lockout:
             self._failures.popitem(last=False)
 
     def succeeded(self, username: str, address: str) -> None:
-        """Resets only the count of this user at this address.
+        """Record a successful login, resetting only the count for this user at this address.
 
-        Otherwise an attacker could log in to an own account to get more attempts at other accounts.
+        Otherwise an attacker could log in to their own account to get more attempts at other accounts.
         """
         self._failures.pop(_at(username, address), None)
 

@@ -1,4 +1,4 @@
-"""Password hashes: argon2id in PHC format, with the parameters that OWASP recommends (19 MiB, two passes)."""
+"""Password hashing with argon2id in PHC format, using OWASP's recommended parameters (19 MiB, two passes)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ MAX_WAITING = 100
 
 
 def hash_password(password: str) -> str:
-    """Takes 30 to 60 ms, so call it in a worker thread."""
+    """Hash a password. This takes 30 to 60 ms, so call it in a worker thread."""
     return nacl.pwhash.argon2id.str(password.encode(), opslimit=_PASSES, memlimit=_MEMORY_BYTES).decode()
 
 
 def verify_password(password_hash: str, password: str) -> bool:
-    """Takes about 30 ms, so call it in a worker thread. False also if `password_hash` is malformed.
+    """Return whether `password` matches `password_hash`; False if the hash is malformed.
 
-    A byte-order mark does not count: releases up to 0.6.0 kept that of a password file.
+    This takes about 30 ms, so call it in a worker thread. A leading byte-order mark is ignored, because releases up to
+    0.6.0 kept the mark from a password file.
     """
     other = password[1:] if password.startswith("\ufeff") else f"\ufeff{password}"
     return _matches(password_hash, password) or _matches(password_hash, other)
@@ -36,9 +37,9 @@ def _matches(password_hash: str, password: str) -> bool:
 
 
 class Argon2Hasher:
-    """Hashes in worker threads, `at_once` at a time, so that attempts to guess passwords cannot overload the node.
+    """Hashes passwords in worker threads, at most `at_once` concurrently, so guessing cannot overload the node.
 
-    The methods raise Unavailable if `MAX_WAITING` calls are waiting already.
+    The methods raise Unavailable if `MAX_WAITING` calls are already waiting.
     """
 
     def __init__(self, *, at_once: int = 2) -> None:

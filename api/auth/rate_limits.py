@@ -1,6 +1,6 @@
-"""The rate limits: per IP address and minute, and per user or API key and hour.
+"""The API's rate limits: per IP address per minute, and per user or API key per hour.
 
-Reads, writes and new WebSockets have budgets of their own, so that watching a cluster never blocks a rollback.
+Reads, writes and new WebSockets have separate budgets, so that watching a cluster never blocks a rollback.
 """
 
 from __future__ import annotations
@@ -15,12 +15,15 @@ from api.http.sliding_window import Budget, SlidingWindow
 MINUTE_S = 60.0
 HOUR_S = 3600.0
 KEY_BUDGETS_PER_USER = 10
-"""All API keys of a user together get this many budgets, so that making keys is no way around the limit."""
+"""All API keys of a user share this many budgets, so that creating more keys does not bypass the limit."""
 FREE_READER = "hivemind-client"
-"""The User-Agent of the command line and of the bundled clients, whose reads and WebSockets count for no hourly limit.
-The dashboard reads through a WebSocket, which is free as well."""
+"""The User-Agent of the CLI and the bundled clients, whose reads and WebSockets are exempt from the hourly limits. The
+dashboard reads through a WebSocket, which is also exempt.
+"""
 CLIENT_BUDGETS_PER_ADDRESS = 30
-"""Once authenticated, these requests get this many budgets of an address. One waiting command uses most of one."""
+"""Once authenticated, the bundled clients get this many times the per-address budget. One waiting CLI command uses most
+of a normal budget.
+"""
 Use = Literal["reads", "writes", "WebSockets"]
 
 
@@ -29,7 +32,7 @@ def _make_window(limit: int | None, window_s: float) -> SlidingWindow | None:
 
 
 class RateLimits:
-    """Counts requests. A limit that is None in the settings is not enforced."""
+    """Counts requests against the rate limits. A limit that is None in the settings is not enforced."""
 
     def __init__(self, settings: Settings) -> None:
         per_minute = settings.requests_per_ip_per_minute
@@ -44,7 +47,7 @@ class RateLimits:
         return None if self._per_ip is None else self._per_ip.spend(f"{use} {address}", now_s, cost=cost)
 
     def move_to_client_budget(self, address: str, use: Use, now_s: float, *, cost: int) -> Budget | None:
-        """Count a request that `charge_address` has counted against the larger budget of bundled clients instead."""
+        """Move a request that `charge_address` has counted to the larger per-address budget for bundled clients."""
         if self._per_ip is None or self._per_client_ip is None:
             return None
         self._per_ip.refund(f"{use} {address}", cost)
@@ -55,7 +58,7 @@ class RateLimits:
         if self._per_user is None or self._per_key is None or self._per_key_owner is None:
             return None
         if identity.run is not None:
-            return None  # Pushes must not use up the budget of the stack's owner.
+            return None  # Git pushes must not use up the budget of the stack's owner.
         user = f"{use} {identity.user_id}"
         if identity.key_id is None:
             return self._per_user.spend(user, now_s, cost=cost)
@@ -70,7 +73,7 @@ class RateLimits:
 
 
 def pick_tighter(one: Budget | None, other: Budget | None) -> Budget | None:
-    """Return the budget that refuses the request, or has less left."""
+    """Return the budget that rejects the request, or else the budget with less remaining."""
     if one is None or other is None:
         return one or other
     return min(one, other, key=lambda budget: (budget.allowed, budget.remaining))
@@ -86,7 +89,7 @@ def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
 
 
 def enforce(budget: Budget | None, use: Use, whose: Literal["address", "user or API key"]) -> None:
-    """Raise RateLimited where the budget is spent."""
+    """Raise RateLimited if the budget is exhausted."""
     if budget is not None and not budget.allowed:
         period = "a minute" if whose == "address" else "an hour"
         why = f"Each {whose} has {budget.limit} {use} {period}; the node's setting rate_limit changes that."

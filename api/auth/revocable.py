@@ -1,6 +1,6 @@
-"""Uploads and downloads that end when their credentials are revoked.
+"""Aborts streaming uploads and downloads when their credentials are revoked.
 
-The expiry of a token or key does not end them: the backup of a large volume may take hours.
+The expiry of a token or key does not abort them, because the backup of a large volume may take hours.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from consensus.replica.state_machine import StateMachine
 
 
 class RevocablePieces(AsyncIterator[bytes]):
-    """Passes on `pieces`. Raises AuthenticationFailed in place of the first one after the revocation."""
+    """Forwards the chunks of `pieces`, and raises AuthenticationFailed once the credentials are revoked."""
 
     def __init__(self, pieces: AsyncIterator[bytes], identity: Identity, replica: StateMachine) -> None:
         self._pieces = pieces
@@ -30,7 +30,7 @@ class RevocablePieces(AsyncIterator[bytes]):
 
 
 class RevocableBody:
-    """The body of a response, as `RevocablePieces`."""
+    """Wraps a streamed response body in `RevocablePieces`."""
 
     def __init__(self, body: StreamedBody, identity: Identity, replica: StateMachine) -> None:
         self._body = body

@@ -1,4 +1,7 @@
-"""The rights of a run that deploys a stack: those that the stack's owner has now, in the stack's namespace."""
+"""Determines the permissions of a pipeline run that deploys a stack.
+
+A run has the current permissions of the stack's owner, limited to the stack's namespace.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +27,16 @@ def advise_adoption(state: State, pipeline: Pipeline) -> str:
 
 
 def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
-    """Return the identity of an attempt. Raises AuthenticationFailed if it has ended, or its owner's credentials."""
+    """Return the identity for a run attempt.
+
+    Raises AuthenticationFailed if the attempt has ended or its owner's credentials are no longer valid.
+    """
     run = state.pipeline_runs.get(claims.run_id)
     if run is None or not state.is_attempt_running(claims.run_id, claims.attempt):
         raise AuthenticationFailed("the run has ended, or was assigned to another node")
     pipeline = state.pipelines[run.pipeline]
     owner = find_owner_identity(state, pipeline, now_s)
-    # The attempt executes the earlier spec, whose author must not get the rights of the new owner.
+    # The attempt executes the earlier spec, whose author must not gain the new owner's permissions.
     if owners.find_owner(state, "pipeline", pipeline.name) != claims.owner:
         raise AuthenticationFailed("the stack's owner changed during this run")
     scope = RunScope(
@@ -45,13 +51,14 @@ def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
 
 
 def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Identity:
-    """Return the owner of a stack's pipeline with their present rights. Raises AuthenticationFailed."""
+    """Return the identity of a stack pipeline's owner, with their current permissions. Raises AuthenticationFailed."""
     owner = owners.find_owner(state, "pipeline", pipeline.name)
     absence = "the stack's owner was deleted" if owner is None else owners.explain_absence(state, owner, now_s)
     if owner is None or absence:
         raise AuthenticationFailed(f"{absence}; {advise_adoption(state, pipeline)}")
     user, keys, given = state.users[owner.user_id], owners.trace_keys(state, owner), owners.list_grants(state, owner)
-    # Members have written the settings of a preview, and may have edited those of somebody else's stack.
+    # Restrict to the namespace: its members wrote a preview's settings, and may have edited those of another user's
+    # stack.
     is_borrowed = pipeline.author_rights == "namespaces" and all(each.reach(SEE_ENV).everywhere for each in given)
     if pipeline.preview_of is not None or is_borrowed:
         given = (*given, grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]))

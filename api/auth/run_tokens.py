@@ -1,7 +1,7 @@
-"""The tokens with which runs of pipelines deploy stacks: ``hmr_<claims>_<signature>``.
+"""Issues and verifies the tokens that pipeline runs use to deploy stacks: ``hmr_<claims>_<signature>``.
 
-Each daemon signs with a random key that it never stores, so a token works only at the run's node, and only until that
-daemon stops. `run_identity` decides whether the run still goes on, and what it may do.
+Each daemon signs with a random key that it never stores, so a token works only on the run's node, and only until that
+daemon stops. `run_identity` decides whether the run is still in progress, and what it may do.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PREFIX = "hmr_"
 
 
 class RunClaims(Struct, frozen=True):
-    """An attempt of a run, and the owner of the spec that it executes."""
+    """The claims of a run token: the run, its attempt, and the owner of the spec that it executes."""
 
     run_id: str
     attempt: int
@@ -36,7 +36,7 @@ def issue(claims: RunClaims, key: bytes) -> str:
 
 
 def verify(token: str, key: bytes | None) -> RunClaims:
-    """Return the claims of `token`. Raises AuthenticationFailed unless `key` has signed it."""
+    """Return the claims of `token`. Raises AuthenticationFailed unless it was signed with `key`."""
     text, _, signature = token.removeprefix(PREFIX).partition("_")
     if key is None or not token.isascii() or not hmac.compare_digest(signature, _sign(text, key)):
         raise AuthenticationFailed("the token is not valid")

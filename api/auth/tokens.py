@@ -1,4 +1,4 @@
-"""JWTs (RFC 7519) with EdDSA signatures (RFC 8037).
+"""Issues and verifies the API's login tokens: JWTs (RFC 7519) with EdDSA signatures (RFC 8037).
 
 All nodes have the signing key and the replicated list of revoked tokens, so a token is valid at every node. The
 header's `kid` names the key. After a rotation, the previous key still verifies tokens for a while.
@@ -22,9 +22,11 @@ from consensus.store.state import State
 
 _ALGORITHM = "EdDSA"
 PASSWORD = "password"
-"""The login of a token that names none: earlier releases had no other."""
+"""The login method assumed for a token without a `login` claim. Earlier releases had no other method."""
 _MAX_AHEAD_S = 2 * 86400.0
-"""Tokens last a day. One that begins and ends later than this was issued by a clock that was ahead."""
+"""Tokens last a day, so one that starts and ends further in the future than this was issued by a clock that was
+ahead.
+"""
 _REQUIRED = ["sub", "jti", "iat", "exp", "ver"]
 
 
@@ -68,7 +70,7 @@ def issue(
 
 
 def signer(token: str, keys: Sequence[bytes]) -> bytes:
-    """The key that the token's `kid` names; the first of `keys` if it names none of them.
+    """Return the key that the token's `kid` header names, or the first of `keys` if it names none of them.
 
     Raises:
         jwt.InvalidTokenError: `token` is not a JWT.
@@ -78,10 +80,10 @@ def signer(token: str, keys: Sequence[bytes]) -> bytes:
 
 
 def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
-    """The claims of `token` after a check of its signature. `check` then tests whether the token is still valid.
+    """Verify the signature of `token`, and return its claims. Use `check` to test whether it is still valid.
 
     Raises:
-        AuthenticationFailed: none of `keys` has signed it, or it is malformed.
+        AuthenticationFailed: the token is malformed, or was not signed by any of `keys`.
     """
     try:
         pair = _pair(signer(token, keys))
@@ -107,7 +109,7 @@ def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
 
 
 def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
-    """The user to whom the token belongs.
+    """Check that a token with these claims is still valid, and return its user.
 
     Raises:
         AuthenticationFailed: the token has expired or was revoked, or the user's credentials have changed.
@@ -122,7 +124,7 @@ def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
     if (
         user is None
         or (user.credentials_version != claims.credentials_version and not is_kept_token(state, user, claims.token_id))
-        # Earlier releases gave version 1 to every new user, also to one whose name had been in use.
+        # Earlier releases gave version 1 to every new user, even one who reused a deleted user's name.
         or claims.issued_at_s < int(user.created_at_s)
     ):
         raise AuthenticationFailed("the token's user was changed or deleted; log in again")
@@ -130,7 +132,7 @@ def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
 
 
 def read(token: str, *, keys: Sequence[bytes], state: State, now_s: float) -> TokenClaims:
-    """The claims of `token` if it is valid now. Raises AuthenticationFailed."""
+    """Verify `token`, check that it is currently valid, and return its claims. Raises AuthenticationFailed."""
     claims = verify(token, keys)
     check(claims, state=state, now_s=now_s)
     return claims

@@ -1,6 +1,7 @@
-"""Time-based codes (RFC 6238) and recovery codes. Pure: callers pass the time and the randomness.
+"""TOTP codes (RFC 6238) and recovery codes for two-factor authentication.
 
-Codes have 6 digits, 30 s and SHA-1, because authenticator apps ignore other parameters.
+Codes use 6 digits, 30 s steps and SHA-1, because authenticator apps ignore other parameters. This module does no I/O;
+callers pass in the time and the randomness.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ def format_url(secret: bytes, *, account: str, issuer: str) -> str:
 
 
 def find_step(secret: bytes, code: str, now_s: float) -> int | None:
-    """Return the time step of `code`, or None if it is wrong.
+    """Return the time step that `code` is valid for, or None if the code is wrong.
 
-    The steps before and after the present one count, too, for slow typing and for clocks that differ. If several have
-    this code, the latest is returned, so that the code cannot be used again for that one.
+    The steps before and after the current one are accepted too, to allow for slow typing and clock skew. If several
+    steps match, the latest is returned, so that the code cannot be replayed for that step.
     """
     generator, present, typed = _make_generator(secret), int(now_s // STEP_S), _normalise(code)
     steps = (present + 1, present, present - 1)
@@ -41,7 +42,7 @@ def find_step(secret: bytes, code: str, now_s: float) -> int | None:
 
 
 def derive_recovery_codes(seed: bytes) -> list[str]:
-    """Return codes such as ``k3vq-7mzd-a2xw-p6ht`` for a secret, random `seed`."""
+    """Derive recovery codes, such as ``k3vq-7mzd-a2xw-p6ht``, from a secret, random `seed`."""
     values = (hmac.digest(seed, bytes([number]), "sha256")[:_RECOVERY_BYTES] for number in range(RECOVERY_CODES))
     texts = (base64.b32encode(value).decode().lower() for value in values)
     return ["-".join(text[start : start + 4] for start in range(0, len(text), 4)) for text in texts]
@@ -52,5 +53,5 @@ def hash_recovery_code(code: str) -> str:
 
 
 def _normalise(code: str) -> bytes:
-    """Apps show codes in groups, and people type them in either case."""
+    """Lowercase a code and strip its separators. Apps show codes in groups, and people type them in either case."""
     return "".join(code.replace("-", "").split()).lower().encode()

@@ -1,7 +1,7 @@
-"""Finds plainly weak passwords, by the rules of NIST SP 800-63B for passwords that users choose.
+"""Detects obviously weak passwords, following the rules of NIST SP 800-63B for user-chosen passwords.
 
-The rules cover the length, common passwords, repeated and sequential characters, and the names of the user and of the
-service. No kind of character is required. They apply when a password is set, and never at a login.
+The rules cover length, common passwords, repeated and sequential characters, and the names of the user and the service.
+No character class is required. The rules apply when a password is set, and never at login.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 MIN_LENGTH = 8
 _SERVICE = "hivemind"
 _MOST_COMMON = 1000
-"""So many passwords from the top of the list are also refused with an ending such as ``123!`` or a year."""
+"""This many passwords from the top of the list are also rejected with a suffix such as ``123!`` or a year."""
 _LONGEST_ENDING = 5
 _DECORATION = string.digits + string.punctuation + " "
 _LOOKALIKES = str.maketrans("@$013", "asoie")
@@ -23,7 +23,7 @@ _ADVICE = "a few unrelated words make a good one"
 
 
 def find_weakness(password: str, username: str) -> str | None:
-    """Why `password` is too weak for this user, as a message that does not quote it; None if it is acceptable."""
+    """Return why `password` is too weak for this user, or None if it is acceptable. The message never quotes it."""
     if len(password) < MIN_LENGTH:
         return f"expected at least {MIN_LENGTH} characters; {_ADVICE}"
     text = _fold(password)
@@ -42,7 +42,7 @@ def _fold(text: str) -> str:
 
 @cache
 def _read_ranks() -> dict[str, int]:
-    """Common password → its place in the list, from 0."""
+    """Return the rank of each common password in the bundled list, starting at 0."""
     words = Path(__file__).with_name("common_passwords.txt").read_text(encoding="utf-8").splitlines()
     return {word: rank for rank, word in enumerate(words)}
 
@@ -57,7 +57,7 @@ def _is_common(text: str) -> bool:
 
 
 def _is_pattern(text: str) -> bool:
-    """Whether `text` repeats a short or weak part, or consists of at most two runs such as ``1234`` and ``aaaa``."""
+    """Return whether `text` repeats a short or weak part, or is at most two runs such as ``1234`` or ``aaaa``."""
     part = text[: (text + text).index(text, 1)]
     if part != text and (len(part) < MIN_LENGTH or _is_common(part) or _is_pattern(part)):
         return True
@@ -70,7 +70,10 @@ def _is_run(text: str) -> bool:
 
 
 def _is_made_of_names(text: str, username: str) -> bool:
-    """Whether little is left of `text` without the names. Names of one or two letters occur in any text."""
+    """Return whether `text` is weak once the user's and the service's names are removed.
+
+    Names of one or two letters are ignored, since they occur in any text.
+    """
     names = {_SERVICE, username, username[::-1], username.partition("@")[0]}
     rest = text
     for name in sorted((name for name in names if len(name) > 2), key=lambda name: (-len(name), name)):

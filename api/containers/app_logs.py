@@ -1,4 +1,4 @@
-"""The merged logs of all containers of an app or of a run. Each line has the name of its container."""
+"""Merges the logs of all containers of an app or a job run, labelling each line with its container's name."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from runtime.container_access import ContainerGone, GatewayError, LogLine, LogSe
 from runtime.gateway.client import ContainerGateway
 
 AT_ONCE = 64
-"""The number of containers whose logs are read at the same time; the others wait until one of these ends."""
+"""Maximum number of container logs that are read concurrently. The others wait until one of these ends."""
 
 
 class LogQuery(Struct, frozen=True, kw_only=True):
-    """See `ContainerGateway.logs`. `tail` counts lines of each container.
+    """The options for reading logs; see `ContainerGateway.logs`. `tail` applies to each container separately.
 
-    With `container`, only the init containers or sidecars of that name are read.
+    If `container` is set, only the init containers or sidecars with that name are read.
     """
 
     tail: int | None
@@ -36,11 +36,11 @@ class LogQuery(Struct, frozen=True, kw_only=True):
 
 
 class LogSource(Struct, frozen=True):
-    """Whose logs are read.
+    """Selects the containers whose logs are read.
 
     Attributes:
-        tasks: the tasks of the app or run in a state.
-        over: whether the app is deleted or the run has finished, so that no more tasks are created.
+        tasks: returns the tasks of the app or run in a given state.
+        over: returns whether the app is deleted or the run has finished, so that no more tasks will be created.
     """
 
     tasks: Callable[[State], list[Task]]
@@ -78,14 +78,13 @@ async def merge_logs(
     former: Sequence[Task] = (),
     notices: Sequence[LogLine] = (),
 ) -> AsyncIterator[AsyncIterator[list[LogLine]]]:
-    """Open the lines of all containers in order of arrival.
+    """Stream the log lines of all containers, in order of arrival.
 
-    With `follow`, containers that are created later are included.
+    With `follow`, containers that are created later are included. If a log cannot be read, for example because its node
+    does not respond, a line reports that.
 
-    If a log cannot be read, for example because its node does not answer, a line says so.
-
-    `former`: containers that were removed. Their lines begin with the container's id, because others have the name now.
-    `notices`: lines that come first.
+    `former` lists removed containers to include. Their lines are labelled with the container's ID, because other
+    containers now have their names. `notices` are lines to send first.
     """
     send, receive = trio.open_memory_channel[list[LogLine]](0)
     reader = _Reader(fsm, containers, source, query, now_s, former)
@@ -140,16 +139,16 @@ class _Reader:
         return not name or any(side.name == name for side in spec.side_containers)
 
     async def _read(self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]]) -> None:
-        """Read the log of `task`. With `follow`, continues when the container starts for the first time or again."""
+        """Read the log of `task`. With `follow`, resume each time the container starts or restarts."""
         async with self._limiter:
-            with suppress(trio.BrokenResourceError):  # The reader has gone.
+            with suppress(trio.BrokenResourceError):  # The client has disconnected.
                 last_s = await self._read_once(task, query, send)
                 while query.follow and (task_now := await self._wait_for_change(task)) is not None:
                     task = task_now
                     last_s = await self._read_once(task, query, send, after_s=last_s)
 
     async def _wait_for_change(self, seen: Task) -> Task | None:
-        """Wait until the row of the task differs from `seen`, and return it; None if no more lines can follow."""
+        """Wait until the task's record differs from `seen`, and return it, or None if no more lines can follow."""
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
             task = state.tasks.get(seen.id)
@@ -162,7 +161,7 @@ class _Reader:
     async def _read_once(
         self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]], *, after_s: float | None = None
     ) -> float | None:
-        """Read until the container's log ends. Returns the time of the last line, or `after_s` if there was none."""
+        """Read until the container's log ends. Return the time of the last line, or `after_s` if there was none."""
         if after_s is not None:
             query = replace(query, tail=None, since_s=after_s)
         last_s = after_s

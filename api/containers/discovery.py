@@ -1,9 +1,9 @@
-"""What Prometheus finds in the cluster: its nodes, and the replicas of apps with certain labels. Pure.
+"""Prometheus service discovery for the cluster's nodes and for the replicas of labelled apps. Does no I/O.
 
-An app asks by the labels that Kubernetes' users know as annotations: ``prometheus.io/scrape: "true"``, and, if the
-defaults are wrong, ``prometheus.io/port`` and ``prometheus.io/path``.
+An app opts in with labels that match the common Kubernetes annotations: ``prometheus.io/scrape: "true"`` and, to
+override the defaults, ``prometheus.io/port`` and ``prometheus.io/path``.
 
-Replicas are reached through the API of their node, so that each is a target of its own, whatever its network.
+Replicas are scraped through their node's API, so each is a separate target regardless of its network.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ SCRAPE, PORT, PATH = "prometheus.io/scrape", "prometheus.io/port", "prometheus.i
 
 
 class Target(Struct, frozen=True):
-    """A target of Prometheus' HTTP service discovery.
+    """A target for Prometheus' HTTP service discovery.
 
     Attributes:
-        targets: its address, ``HOST:PORT``.
-        labels: of its metrics. Those that begin with two underscores are for relabelling.
+        targets: the target's address, ``HOST:PORT``.
+        labels: the labels for its metrics. Labels that begin with two underscores are for relabelling.
     """
 
     targets: list[str]
@@ -36,7 +36,7 @@ class Target(Struct, frozen=True):
 
 
 def find_targets(state: State, scheme: str) -> Iterator[Target]:
-    """Yield the targets that Prometheus should scrape. `scheme`: that of the nodes' API."""
+    """Yield the targets that Prometheus should scrape. `scheme` is the URL scheme of the nodes' API."""
     nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
     for node in sorted(nodes, key=lambda node: node.id):
         yield _make_target(node, scheme, "/api/metrics", {"job": "hivemind", "instance": node.id})
@@ -58,7 +58,7 @@ def wants_scraping(spec: AppSpec) -> bool:
 
 
 def locate_metrics(spec: AppSpec) -> tuple[int, str]:
-    """Return the port and path of the metrics in a replica. Raises ValueError if its labels do not say them."""
+    """Return the port and path of a replica's metrics. Raises ValueError if either is missing or invalid."""
     ports = [port.container_port for port in spec.ports]
     text = spec.labels.get(PORT) or (str(ports[0]) if ports else "")
     if not is_count(text) or not 0 < int(text) < 65536:

@@ -1,4 +1,4 @@
-"""Asks one node or all of them."""
+"""Sends a request to one node, or fans it out to all nodes concurrently."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class NodeProblem(Struct, frozen=True):
-    """A node that did not do what was asked, and why."""
+    """A node that failed to handle a request, and the reason."""
 
     node_id: str
     message: str
@@ -28,14 +28,17 @@ class NodeProblem(Struct, frozen=True):
 async def call_nodes(
     state: State, nodes: Nodes, node_id: str | None, service: Service[Q, T], request: Q
 ) -> tuple[dict[str, T], list[NodeProblem]]:
-    """Call a service at one node or at all, and return the results as `ask_nodes` does."""
+    """Call a peer service on one node or on all nodes, and return the results as `ask_nodes` does."""
     return await ask_nodes(state, node_id, lambda each: nodes.call(each, service, request))
 
 
 async def ask_nodes(
     state: State, node_id: str | None, ask: Callable[[str], Awaitable[T]]
 ) -> tuple[dict[str, T], list[NodeProblem]]:
-    """Return the answers of one node or of all, and the reasons of those without one. Raises InvalidRequest."""
+    """Call `ask` for `node_id`, or for all nodes if it is None. Return the responses by node, and the failures.
+
+    Raises InvalidRequest if the node does not exist.
+    """
     nodes = state.nodes
     if node_id is not None and node_id not in nodes:
         raise InvalidRequest(f"node: there is no node {node_id!r}")

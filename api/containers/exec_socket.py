@@ -27,7 +27,7 @@ MAX_SIZE = 65535
 FAILED = 1011
 UNREADABLE = 1003
 LINGER_S = 5.0
-"""How long the connection stays open after the Close frame, unless the client answers that."""
+"""How long the connection stays open after the Close frame if the client does not acknowledge it."""
 
 
 class _Control(Struct, frozen=True):
@@ -46,7 +46,7 @@ _control = msgspec.json.Decoder(_Control)
 
 
 def parse_command(text: str | None) -> tuple[str, ...]:
-    """Return the words of a command: `text` is a JSON list, or is split as a shell does it. Raises InvalidRequest."""
+    """Parse a command, given as a JSON list or in shell syntax, into its words. Raises InvalidRequest."""
     if text is None:
         return DEFAULT_COMMAND
     try:
@@ -61,7 +61,7 @@ def parse_command(text: str | None) -> tuple[str, ...]:
 async def run(
     socket: Socket, command: ExecStream, closing: Closing, *, check_s: float, still_allowed: Callable[[], bool]
 ) -> None:
-    """Connect `socket` with `command` until the command ends, the server shuts down, or the credentials end.
+    """Relay between `socket` and `command` until it exits, the server stops or the credentials become invalid.
 
     `still_allowed` is called every `check_s`. The server cancels this function when the client disconnects.
     """
@@ -90,8 +90,8 @@ async def run(
         await end(await _send_output(socket, command))
     if why is not None:
         await socket.close(why.code, why.reason)
-        # The client's own Close cancels this. Input that met a closed connection would reset it, and the client could
-        # lose the last messages.
+        # Linger until the client's own Close cancels this. Input that arrived on a closed connection would reset it,
+        # and the client could lose the last messages.
         with closing.wait_scope(LINGER_S):
             await trio.sleep_forever()
 

@@ -1,5 +1,7 @@
-"""Finds containers that were removed, and whose logs their nodes keep for a while. The replicated state has forgotten
-them, so all nodes are asked."""
+"""Finds removed containers whose logs their nodes still retain.
+
+The replicated state no longer knows these containers, so all nodes are queried.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +17,10 @@ from runtime.logs.former_container import FormerContainer
 
 
 async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
-    """Return the removed containers of `apps`, pairs of a namespace and a bare name, and lines about nodes that are
-    silent."""
+    """Return the removed containers of `apps`, and log notices about nodes that did not respond.
+
+    `apps` holds pairs of a namespace and an unqualified app name.
+    """
     tasks: list[Task] = []
     silent: dict[str, str] = {}
     for namespace, app in apps:
@@ -35,7 +39,7 @@ async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[lis
 
 
 async def find_by_id(call: Call, container_id: str) -> Task | None:
-    """Return the removed container; None if no node has its log any more, or the client may not read it."""
+    """Return a removed container by ID, or None if no node still has its log or the client may not read it."""
 
     async def ask(node_id: str) -> list[FormerContainer]:
         return await call.deps.nodes.call(node_id, FORMER, FormerRequest(container_id=container_id))

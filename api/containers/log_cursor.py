@@ -1,4 +1,4 @@
-"""The position of a client in a followed log, with which it can resume at any node. No I/O."""
+"""Tracks a client's position in a followed log, so that the client can resume on any node. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,19 +14,20 @@ from runtime.container_access import LogLine
 
 HEADER = "x-hivemind-log-cursor"
 _START = "*"
-"""The key of the position of all containers of which the client has no line."""
+"""The key of the default position, which applies to containers from which the client has received no line."""
 
 
 class Notice(LogLine, frozen=True):
-    """A line that the API has written. It is in no log, so it has no position."""
+    """A message that the API inserts into the stream. It belongs to no container's log, so it has no position."""
 
 
 class Position(Struct, frozen=True, array_like=True):
-    """The last line that a client has of one container.
+    """The last line that a client has received from one container.
 
     Attributes:
-        lines: how many lines with this time it has.
-        checksum: of the line's text. The count alone is too low if `tail` has cut off lines with the same time.
+        lines: how many lines with this timestamp the client has.
+        checksum: the checksum of the line's text. The count alone is too low if `tail` cut off lines with the same
+            timestamp.
     """
 
     time_s: Annotated[float, Meta(ge=0, le=1e11)]
@@ -35,11 +36,11 @@ class Position(Struct, frozen=True, array_like=True):
 
 
 class LogCursor:
-    """Drops the lines that a client has, and tracks its position in each container's log.
+    """Filters out the lines that a client already has, and tracks its position in each container's log.
 
     Args:
-        header: the positions that the client was sent, as one JSON object; ``{}`` in its first request.
-        start_s: from when a first request gets all lines.
+        header: the positions that were sent to the client, as one JSON object; ``{}`` in its first request.
+        start_s: the time from which a first request gets all lines.
 
     Raises:
         InvalidRequest: `header` is malformed.
@@ -57,7 +58,7 @@ class LogCursor:
         self._caught_up: set[str] = set()
 
     def advance(self, lines: Iterable[LogLine]) -> list[LogLine]:
-        """Return the lines that are new to the client."""
+        """Return the lines that are new to the client, and advance its positions past them."""
         new = [line for line in lines if isinstance(line, Notice) or not self._is_known(line)]
         for line in new:
             last = self._positions.get(line.source)

@@ -28,7 +28,7 @@ _NO_LEADER = b"[hivemind: this node has no leader, so this log may be incomplete
 
 
 class _Progress(Struct, frozen=True, omit_defaults=True):
-    """The payload of a cursor frame. It confirms the frames before it; `end` says that the log is complete."""
+    """The payload of a cursor frame, which acknowledges the preceding frames. `end` marks the log as complete."""
 
     cursor: dict[str, Position]
     end: bool = False
@@ -42,18 +42,18 @@ class _LogEvent(Struct, frozen=True, omit_defaults=True):
 
 
 def format_text(lines: Iterable[LogLine]) -> str:
-    """Return the lines, each with its source as a prefix if it has one. Bytes that are not UTF-8 become U+FFFD."""
+    """Format lines as text, each prefixed with its source if it has one. Invalid UTF-8 becomes U+FFFD."""
     rows = [b"%b | %b\n" % (line.source.encode(), line.text) if line.source else line.text + b"\n" for line in lines]
     return b"".join(rows).decode(errors="replace")
 
 
 def prefix_times(lines: Iterable[LogLine]) -> list[LogLine]:
-    """Return the lines with their times as prefixes of their texts."""
+    """Return the lines with each text prefixed by its timestamp."""
     return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
 
 
 def add_times(form: LogForm) -> LogForm:
-    """Return the format with the time of each line, which Server-Sent Events have anyway."""
+    """Return a variant of `form` that shows timestamps. Server-Sent Events already include them."""
     if form is EVENTS:
         return form
     return replace(form, render=lambda lines: form.render(prefix_times(lines)))
@@ -72,7 +72,7 @@ def encode_sse(lines: Iterable[LogLine]) -> bytes:
 
 
 def encode_frames(lines: Iterable[LogLine]) -> bytes:
-    """Return one frame for each sequence of lines from the same stream."""
+    """Encode lines as multiplexed frames, one frame per run of lines from the same stream."""
     return b"".join(
         itertools.starmap(
             _encode_frame, ((stream, _encode_plain(run)) for stream, run in itertools.groupby(lines, _STREAM))
@@ -88,7 +88,7 @@ def _encode_frame(stream: str, payload: bytes) -> bytes:
 
 
 class LogForm(Struct, frozen=True):
-    """A format of logs. Readers ignore `heartbeat`, which is sent while there are no lines; plain text has none."""
+    """An output format for logs. `heartbeat` is sent while idle, and readers ignore it; plain text has none."""
 
     content_type: str
     render: Callable[[Iterable[LogLine]], bytes]
@@ -101,12 +101,13 @@ FRAMES = LogForm(MULTIPLEXED, encode_frames, _encode_frame("stdout", b""))
 
 
 class LogBody:
-    """A streamed log. It ends with `lines`, when the server shuts down, and when the client's credentials end.
+    """A response body that streams a log.
 
-    `still_allowed` is called every `check_s`. While there are no lines, a heartbeat is sent at the same interval.
+    It ends when `lines` ends, the server shuts down, or the client's credentials become invalid. `still_allowed` is
+    called every `check_s` seconds. While there are no lines, a heartbeat is sent at the same interval.
 
-    When the node loses its leader, the stream of a client with a `cursor` ends, to be resumed at another node. Other
-    clients get a notice and keep their stream, because logs are needed most during an outage.
+    When the node loses its leader, the stream of a client with a `cursor` ends, so that it can resume on another node.
+    Other clients get a notice and keep their stream, because logs are needed most during an outage.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Chooses a container of a replica: the main one, an init container or a sidecar."""
+"""Selects one container of a replica: the main container, an init container or a sidecar."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ CONTAINER = Parameter("container", description="the name of an init container or
 
 
 def choose_container(spec: WorkloadSpec, name: str | None) -> str:
-    """Return the init container or sidecar that `name` means, or "" for the main container. Raises InvalidRequest.
+    """Resolve `name` to an init container or sidecar, or to "" for the main container. Raises InvalidRequest.
 
     The main container has the name of its app or job.
     """

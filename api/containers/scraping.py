@@ -1,4 +1,4 @@
-"""Gets a page over HTTP from a port of a container."""
+"""Fetches a page, such as Prometheus metrics, over HTTP from a container's port."""
 
 from __future__ import annotations
 
@@ -16,10 +16,12 @@ TIMEOUT_S = 30.0
 
 
 async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> Raw:
-    """Return the successful answer to a GET request. Raises Unavailable, GatewayErrors.
+    """Send a GET request for `path`, and return the response body if the status is 200.
+
+    Raises Unavailable or a GatewayError.
 
     Args:
-        accept: the media types that the client takes.
+        accept: the media types that the client accepts.
     """
     http = h11.Connection(h11.CLIENT)
     headers = [("Host", "localhost"), ("Accept", accept), ("Connection", "close")]

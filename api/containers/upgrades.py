@@ -1,4 +1,7 @@
-"""Finds upgrades of the cluster. Only the source of one knows its details, and old versions publish nothing."""
+"""Finds the cluster's version upgrades by asking its nodes.
+
+Only an upgrade's source node knows its details, and old versions publish nothing about it.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,9 @@ from runtime.peers.nodes import Nodes
 async def list_upgrades(
     state: State, nodes: Nodes, source: str | None = None
 ) -> tuple[list[Upgrade], list[NodeProblem]]:
-    """Return the last upgrade of one node or of each, running and later ones first, and the nodes without an answer.
+    """Return the last upgrade of node `source` or of every node, and the nodes that did not respond.
 
-    Raises InvalidRequest if `source` is no member.
+    Running upgrades come first, and then the most recent. Raises InvalidRequest if `source` is not a member.
     """
     answers, problems = await call_nodes(state, nodes, source, READ_UPGRADE, None)
     found = [answer.upgrade for answer in answers.values() if answer.upgrade is not None]
@@ -22,6 +25,6 @@ async def list_upgrades(
 
 
 async def find_running_upgrade(state: State, nodes: Nodes, *, besides: str | None = None) -> Upgrade | None:
-    """Return an upgrade that runs at a node that answers. `besides` is the id of one to ignore."""
+    """Return a running upgrade from any node that responds, ignoring the upgrade with the ID `besides`."""
     found, _ = await list_upgrades(state, nodes)
     return next((each for each in found if each.status is UpgradeStatus.RUNNING and each.id != besides), None)

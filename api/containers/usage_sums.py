@@ -1,4 +1,4 @@
-"""Adds up what the nodes say about the usage of an app. Pure."""
+"""Sums the resource usage that the nodes report for an app. Does no I/O."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ from consensus.model.namespace import short
 from runtime.history.usage import Usage, UsageSeries
 
 Figures = list[float | None]
-"""A value for each interval; null: there is none."""
+"""One value per interval; null if there is no data."""
 
 
 class UsageSum(Struct, frozen=True, kw_only=True):
-    """The usage of a node, an app or a container.
+    """The resource usage of a node, an app or a container, as time series.
 
     Attributes:
-        name: the node's id, the name of the app, or the container's id.
+        name: the node's ID, the app's name, or the container's ID.
         namespace: empty for nodes.
-        app: of containers.
-        node_id: of nodes and containers; empty for apps, which may run on several.
+        app: the container's app; set only for containers.
+        node_id: set for nodes and containers; empty for apps, which may run on several nodes.
         cpu: cores in use.
-        memory: bytes in use, without cached files.
+        memory: bytes in use, excluding cached files.
         network_rx: bytes received per second.
         network_tx: bytes sent per second.
-        connections: TCP connections accepted per second, also those of health checks.
+        connections: TCP connections accepted per second, including health checks.
         requests: HTTP requests per second to the domains of apps.
-        errors: those among them that got a 5xx response.
+        errors: the requests per second that got a 5xx response.
         response_time: the average time from a request to its response, in seconds.
     """
 
@@ -47,9 +47,10 @@ class UsageSum(Struct, frozen=True, kw_only=True):
 
 
 def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
-    """Return the series of all nodes, added up where they have the same name. `answers`: node → its series.
+    """Merge the series from all nodes, summing those with the same name. `answers` maps each node to its series.
 
-    Nodes also have the requests that they led to containers on others. If those did not answer, they are left out.
+    A node also reports the requests that it proxied to containers on other nodes. Those containers are omitted if their
+    own node did not respond.
     """
     found: dict[tuple[str, str], tuple[str, UsageSeries]] = {}
     for node_id, rows in answers.items():
@@ -65,7 +66,7 @@ def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
 
 
 def _has_memory(row: UsageSeries) -> bool:
-    """Return whether the node or container was measured itself."""
+    """Return whether the series has direct measurements of the node or container, not only proxied requests."""
     return any(value is not None for value in row.usage.memory)
 
 
@@ -98,7 +99,7 @@ def _make_sum(node_id: str, row: UsageSeries) -> UsageSum:
 
 def _add_figures(first: Figures, second: Figures) -> Figures:
     if not first or not second:
-        return first or second  # a node of an earlier version has no such figures
+        return first or second  # a node with an earlier version lacks this metric
     return [
         None if one is None and other is None else round((one or 0.0) + (other or 0.0), 6)
         for one, other in zip(first, second, strict=False)

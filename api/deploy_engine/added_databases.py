@@ -1,4 +1,7 @@
-"""The parts of a stack's added databases that depend on the cluster: image, password, volume and networks."""
+"""Completes add-on databases with the image, password, volume and networks that depend on the cluster state.
+
+An add-on ("added") database is one that the user adds through a stack's settings, not through its files.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,10 @@ _PASSWORD_BYTES = 24
 def complete_databases(
     state: State, stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted
 ) -> StackSettingsChange:
-    """Return `body` with the spec and all fields of each database that it adds or changes. Raises Conflict."""
+    """Return `body` with the spec and all fields filled in for each database that it adds or changes.
+
+    Raises `Conflict` if a change is not possible.
+    """
     services = dict(body.services)
     for name, change in body.services.items():
         if (given := change.database) is None:
@@ -80,7 +86,11 @@ def _check_new(state: State, stack: str, name: str, given: DatabaseChange, *, is
 
 
 def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpec:
-    """A server that has never run may have the wrong image for its data, which the user must be able to correct."""
+    """Return `spec` with a new image. Raises `Conflict` if that changes the data's major version.
+
+    A server that has never run is exempt, because it may have the wrong image for its data, which the user must be able
+    to correct.
+    """
     app = find_row(state, "apps", stack, spec.name)
     known = None if app is None else state.databases.get(app.name)
     if known is not None and known.data is not None:
@@ -96,9 +106,9 @@ def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpe
 
 
 def keep_database_images(state: State, stack: str, settings: StackSettings) -> StackSettings:
-    """Return `settings` with the image that each added database's data needs, as after `database upgrade`.
+    """Return `settings` with the image that each database's data needs, for example after `database upgrade`.
 
-    Apply it to the stored settings, before a change that may choose another image.
+    Call this on the stored settings, before applying a change that may choose another image.
     """
     services = dict(settings.services)
     for name in settings.databases:
@@ -109,7 +119,7 @@ def keep_database_images(state: State, stack: str, settings: StackSettings) -> S
 
 
 def _find_data_image(state: State, stack: str, name: str) -> str:
-    """Return the image of a database's server, or else the one that its volume has recorded; "" if there is none."""
+    """Return the image of a database's server, or else the image recorded on its volume, or else ""."""
     if (app := find_row(state, "apps", stack, name)) is not None and find_added_volume(app.spec) is not None:
         return find_coming_spec(state, app).image
     volume = find_row(state, "volumes", stack, name_volume(name))
@@ -117,12 +127,12 @@ def _find_data_image(state: State, stack: str, name: str) -> str:
 
 
 def list_absent_databases(state: State, stack: str, settings: StackSettings) -> list[str]:
-    """Return the added databases that do not run, as for a one-off command after `stack rm`."""
+    """Return the add-on databases that have no app, as for a one-off command after `stack rm`."""
     return [name for name in settings.databases if find_row(state, "apps", stack, name) is None]
 
 
 def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
-    """Return `wanted` with what its added databases need. Raises Conflict."""
+    """Return `wanted` with the networks, volume settings and passwords of its add-on databases. Raises `Conflict`."""
     if (settings := wanted.settings) is None or not (names := sorted(settings.databases.keys() & wanted.apps.keys())):
         return wanted
     apps, volumes, contents = dict(wanted.apps), dict(wanted.volumes), dict(wanted.secrets)
@@ -138,7 +148,7 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
         if volume in volumes and not has_volume:
             labels = {**volumes[volume].labels, ENGINE_LABEL: settings.databases[name].engine}
             volumes[volume] = replace(volumes[volume], labels=labels)
-            # The cluster does this by itself for a managed PostgreSQL.
+            # For a managed PostgreSQL, the cluster sets up replication automatically.
             if apps[name].database is None and (request := _request_protection(state, stack, volume)):
                 policies.setdefault(volume, request)
         if find_row(state, "secrets", stack, password) is None:
@@ -152,7 +162,10 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
 
 
 def _choose_networks(stack: str, present: Iterable[str], clients: Iterable[WorkloadSpec]) -> list[str]:
-    """A database stays in its networks, because a deploy may have only some of its clients."""
+    """Return the networks that the database must join to reach its clients.
+
+    It never leaves a network, because a deploy may include only some of its clients.
+    """
     joined = {f"{stack}_default", *present}
     for client in clients:
         if client.networks and joined.isdisjoint(client.networks):
@@ -167,5 +180,5 @@ def _request_protection(state: State, stack: str, volume: str) -> PolicyRequest 
     copies = make_database_policy(
         state, find_or_make_key(map_namespaces(state, "volumes"), stack, volume), hosts
     ).copies
-    # Without a number, a replica is added when the cluster grows.
+    # Without an explicit number of copies, a replica is added when the cluster grows.
     return PolicyRequest(pooled=True, copies=copies if copies > 1 else None)

@@ -1,4 +1,4 @@
-"""The operations that turn the stack that the cluster has into the wanted one. Pure."""
+"""Diffs a stack's desired state against the cluster, and plans the API operations that apply it. Does no I/O."""
 
 from __future__ import annotations
 
@@ -50,22 +50,25 @@ Verb = Literal["create", "update", "start", "stop", "restart", "run", "delete", 
 
 
 DISMISS = Need(Access.OPERATE, "deployments:update")
-"""What `dismisses` of `plan_changes` needs."""
+"""The permission required for the `dismisses` option of `plan_changes`."""
 
 
 class Planned(Struct, frozen=True):
-    """What a deploy does with one object.
+    """The planned change to one object in a deploy.
 
     Attributes:
         kind: app, job, volume, secret, config-file, certificate or network-policy.
-        operation: None where nothing changes.
-        spec: that of a created or updated app or job. It becomes the body of `operation` when its images are known.
-        deployment_id: the running deployment that already leads to what is wanted.
-        before: the spec that an updated app or job has now, with its pins; or the row of another updated object.
-        after: what it becomes, without pins.
-        release: an operation that comes before those of all objects, and frees the app's domains and ports for others.
-        follow_ups: further operations of the same change, which come after those of all objects.
-        warning: why the object does not become what is wanted.
+        operation: the API operation to run, or None if nothing changes.
+        spec: the spec of a created or updated app or job. It becomes the body of `operation` once its images are
+            resolved.
+        deployment_id: a rollout in progress that already leads to the desired spec.
+        before: the current spec of an updated app or job, with its pinned versions, or the row of another updated
+            object.
+        after: the object after the change, without pinned versions.
+        release: an operation that runs before those of all objects, and frees the app's domains and ports for other
+            apps.
+        follow_ups: further operations for this object, which run after those of all objects.
+        warning: why the object will not reach its desired state.
     """
 
     kind: str
@@ -81,14 +84,14 @@ class Planned(Struct, frozen=True):
     warning: str = ""
 
     def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
-        """Return a copy whose operation has the result of `complete` for `spec` as its body."""
+        """Return a copy whose operation has `complete(spec)` as its body."""
         if self.operation is None or self.spec is None:
             return self
         return replace(self, operation=replace(self.operation, body=_make_body(complete(self.spec))))
 
 
 class Misplaced(Exception):
-    """The namespace of the stack has an object of another origin. The text names it."""
+    """An object in the stack's namespace belongs to something else, or is missing. The message names the object."""
 
 
 def _refuse_foreign(kind: str, name: str, namespace: str, owner: Owner | None) -> Misplaced:
@@ -108,19 +111,19 @@ def plan_changes(
     same_secrets: Collection[str] = (),
     dismisses: bool = False,
 ) -> Iterator[Planned]:
-    """Yield the changes in the order in which they are made.
+    """Yield the changes that bring a namespace to the desired state, in execution order.
 
-    An app is compared with what it runs. So it is updated, too, if its secrets or configs change, and if it has older
-    versions of them since a rollback.
+    An app is compared with what it actually runs. It is therefore also updated if its secrets or configs change, or if
+    a rollback left it with older versions of them.
 
     Args:
-        prune: whether to delete the apps and jobs of `owner` that are not wanted any more. Volumes, secrets and configs
+        prune: whether to delete the apps and jobs of `owner` that are no longer desired. Volumes, secrets and configs
             stay.
-        same_secrets: the secrets that have the wanted value already.
-        dismisses: whether to dismiss the failed deployments of apps that are wanted as they are.
+        same_secrets: the secrets that already have the desired value.
+        dismisses: whether to dismiss the failed rollouts of apps that already have the desired spec.
 
     Raises:
-        Misplaced: an app or job of the same name does not belong to `owner`, or an external volume does not exist.
+        Misplaced: an app or job with the same name does not belong to `owner`, or an external volume does not exist.
     """
     present = {
         name: app
@@ -157,7 +160,7 @@ def plan_changes(
             planned = replace(planned, verb="restart", operation=restart)
         if name in moving and planned.spec is not None:
             planned = replace(planned, release=_plan_release(state, app, moving[name]))
-        # A further deployment decides by itself whether the failure is over.
+        # If there is a new rollout, its result decides whether the failure is over.
         if dismisses and app.failed_rollout in state.deployments and not (planned.spec or planned.deployment_id):
             dismissal = _make_operation("POST", f"/deployments/{app.failed_rollout}/dismiss", namespace)
             planned = replace(planned, follow_ups=(*planned.follow_ups, dismissal))
@@ -166,7 +169,7 @@ def plan_changes(
 
 
 def _plan_kind_changes(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[Planned]:
-    """Delete the apps of `owner` that become jobs, and the reverse. An app and a job cannot have the same name."""
+    """Plan the deletion of `owner`'s apps that become jobs, and vice versa. An app and a job cannot share a name."""
     for kind, table, names in (("app", "apps", wanted.jobs), ("job", "jobs", wanted.apps)):
         for name, row in _map_present(state, table, namespace, names, None).items():
             if owner is not None and owner.claims(row.spec.labels, is_wanted=False):
@@ -174,7 +177,10 @@ def _plan_kind_changes(state: State, namespace: str, wanted: Wanted, owner: Owne
 
 
 def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
-    """Plan a change that needs no new replicas, and so frees `moving` within the same log entry."""
+    """Plan an update that removes the `moving` domains and ports from an app.
+
+    It needs no new replicas, so it frees them within the same log entry.
+    """
     spec = moving.remove_from(as_request(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
         spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
@@ -182,9 +188,10 @@ def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
 
 
 def name_old_versions(state: State, spec: W) -> W:
-    """Return a spec with pins in the form of a request: it names the versions that exist, and are not the newest.
+    """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
-    An added database's password is never named, because its server accepts only the newest.
+    Only versions that still exist and are not the newest are named. An add-on database's password version is never
+    named, because its server accepts only the newest.
     """
 
     def name(table: str, mount: DataMount) -> DataMount:
@@ -202,9 +209,10 @@ def name_old_versions(state: State, spec: W) -> W:
 
 
 def as_request(state: State, stored: W) -> W:
-    """Return the request that leaves a running app or job as it is.
+    """Return the request spec that leaves a running app or job unchanged.
 
-    A mount that is about to get a new version names none. It would keep the old one while other services move on.
+    A mount that is about to get a new version names no version, because it would otherwise keep the old one while other
+    services move on.
     """
     app = state.apps.get(stored.name)
 
@@ -219,7 +227,7 @@ def _follow_newest(mount: DataMount) -> DataMount:
 
 
 def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
-    """Plan the change of an app that exists. `is_renewed`: whether one of its secrets or configs gets a new version."""
+    """Plan the change to an existing app. `is_renewed` says that one of its secrets or configs gets a new version."""
     name, namespace = short(app.name), app.spec.namespace
     spec, deployment, coming = wanted.apps[name], find_running_deployment(state, app), find_coming_spec(state, app)
     # The number of replicas of a global app follows from the nodes.
@@ -252,13 +260,13 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
     if is_unsized and not spec.is_global:
         spec = replace(spec, replicas=replicas)
     update = _make_operation("PUT", f"/apps/{name}", namespace)
-    # An update that replaces no replicas, such as of routes, would leave the ended ones as they are.
+    # An update that replaces no replicas, such as a route change, would not restart the exited ones.
     follow_ups = (start,) if starts and spec.replicas else ()
     return Planned("app", name, "update", update, spec, before=coming, after=spec, follow_ups=follow_ups)
 
 
 def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
-    """Yield the secrets and configs of a stored spec that should have their newest version, and have an older one."""
+    """Yield the secret and config mounts of a stored spec that should use the newest version but use an older one."""
     for table in data_uses.FIELDS:
         for mount in data_uses.list_data_mounts(spec, table):
             row = getattr(state, table).get(mount.name)
@@ -267,7 +275,7 @@ def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
 
 
 def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: bool = False) -> Iterator[Planned]:
-    """Delete the objects of `wanted` that exist, volumes only if asked."""
+    """Plan the deletion of the existing objects in `wanted`. Volumes are included only if `volumes` is set."""
     kinds: tuple[tuple[str, str, str, Iterable[str]], ...] = (
         ("app", "apps", "apps", wanted.apps),
         ("job", "jobs", "jobs", wanted.jobs),
@@ -281,7 +289,7 @@ def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: boo
             if _find_key(state, table, namespace, name) in getattr(state, table):
                 operation = _make_operation("DELETE", f"/{path}/{name}", namespace)
                 if kind == "volume":
-                    # The containers of the apps still end.
+                    # Force it, because the apps' containers are still stopping.
                     operation = replace(operation, path=f"{operation.path}&force=true")
                 yield Planned(kind, name, "delete", operation)
     for name in wanted.policies:
@@ -295,7 +303,7 @@ def _list_owned(state: State, table: str, namespace: str, owner: Owner) -> list[
 
 
 def _map_present(state: State, table: str, namespace: str, names: Iterable[str], owner: Owner | None) -> dict[str, Any]:
-    """Return the apps or jobs of `namespace` that have one of `names` or the label of `owner`, by their bare names."""
+    """Return the apps or jobs in `namespace` that have one of `names` or `owner`'s label, by unqualified name."""
     home = map_namespaces(state, table)
     keys = (key for name in names if (key := find_key(home, namespace, name)) is not None)
     owned = [] if owner is None else _list_owned(state, table, namespace, owner)
@@ -305,7 +313,7 @@ def _map_present(state: State, table: str, namespace: str, names: Iterable[str],
 def _plan_policies(
     state: State, namespace: str, wanted: Wanted, owner: Owner | None, *, prune: bool
 ) -> Iterator[Planned]:
-    """Plan the changes of network policies. Network policies come before the apps that they protect."""
+    """Plan the changes to network policies. They are applied before the apps that they protect."""
     for name, policy in wanted.policies.items():
         existing = state.network_policies.get(name)
         if existing == policy:
@@ -372,7 +380,7 @@ def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Plan
                 body["node"] = body.pop("node_id")
             body |= _make_body(wanted.volume_policies.get(name, PolicyRequest()))
             yield Planned("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
-    yield from updates.values()  # those of single replicas
+    yield from updates.values()  # the volumes of individual replicas
 
 
 def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> Planned:
@@ -386,7 +394,7 @@ def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRe
 
 
 def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Iterator[Note]:
-    """Yield notes on settings of `wanted` that volumes do not get, because they exist with other ones."""
+    """Yield a note for each existing volume that keeps settings that differ from those in `wanted`."""
     for name, volume in wanted.volumes.items():
         present = state.volumes.get(_find_key(state, "volumes", namespace, name))
         if present is None:
@@ -406,7 +414,7 @@ def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Ite
 
 
 def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
-    """Return whether replicas of `spec` get one of the new versions."""
+    """Return whether `spec` mounts, and follows, one of the `renewed` secrets or configs."""
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
         for kind, table in (("secret", "secrets"), ("config-file", "config_files"))
@@ -455,7 +463,7 @@ def _plan_certificates(state: State, namespace: str, wanted: Wanted) -> Iterator
 
 
 def _split_pem_blocks(chain: str) -> frozenset[str]:
-    """Return the certificates in a chain, whatever their order and line breaks."""
+    """Return the set of certificates in a PEM chain, ignoring their order and whitespace."""
     return frozenset("".join(chain.split()).split("-----ENDCERTIFICATE-----")) - {""}
 
 
@@ -497,22 +505,22 @@ def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
 
 
 def is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
-    """Return whether the app has the wanted spec already. `is_unsized`: whether any number of replicas will do."""
+    """Return whether the app already has the desired spec. If `is_unsized`, any number of replicas matches."""
     wanted = replace(wanted, replicas=present.replicas) if is_unsized else wanted
     return _is_same(upgraded(as_written(state, present)), upgraded(wanted))
 
 
 def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
-    """Return whether two specs are the same.
+    """Return whether two specs are equivalent.
 
-    Digests count only where `wanted` has them, because the cluster adds the others.
+    Image digests are compared only where `wanted` has them, because the cluster fills in the others.
     """
     digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
     return _sort(unpin(present)) == _sort(unpin(wanted)) and all(new in ("", old) for old, new in digests)
 
 
 def _sort(spec: WorkloadSpec) -> WorkloadSpec:
-    """Another order of mounts or ports is no reason to replace a container."""
+    """Sort a spec's mounts and ports, because a different order is no reason to replace a container."""
     return sort_keyed_lists(spec).with_sides(sort_keyed_lists)
 
 

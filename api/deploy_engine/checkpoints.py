@@ -1,4 +1,4 @@
-"""Records what a deploy of a stack replaces. Pure."""
+"""Builds the checkpoint of a stack deploy: the previous state of the objects that it changes, for rollback."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
 Names = Mapping[str, Sequence[str]]
-"""Bare names by kind: app, job or network-policy."""
+"""Unqualified object names by kind: app, job or network-policy."""
 _KINDS = ("app", "job", "network-policy")
 _SERVED = (StackDeployStatus.FINISHING, StackDeployStatus.SUCCEEDED)
 
@@ -38,9 +38,10 @@ def make_checkpoint(
     extends: bool = False,
     has_more: bool = False,
 ) -> StackCheckpoint | None:
-    """Return the checkpoint of a deploy that applies `planned`; None if it has none, as the first deploy.
+    """Return the checkpoint for a deploy that applies `planned`, or None if it needs none, like a first deploy.
 
-    `extends`: whether the stack's checkpoint stays the rollback target. `has_more`: whether further changes follow.
+    `extends` says that the stack's existing checkpoint stays the rollback target. `has_more` says that further changes
+    follow.
     """
     if all(kind == "network-policy" for kind, _ in list_members(state, stack)):
         return None
@@ -59,9 +60,9 @@ def make_checkpoint(
 
 
 def _follows_failed_runs(state: State, stack: str) -> bool:
-    """Return whether runs have made the stack's checkpoint, and none of their deploys has served.
+    """Return whether the stack's checkpoint was made by pipeline runs, none of whose deploys has served traffic.
 
-    A successful run deletes the checkpoint, but a run that gives way to a newer one ends before its deploy does.
+    A successful run deletes the checkpoint, but a run that is superseded by a newer one ends before its deploy does.
     """
     known = state.last_deploys.get(stack)
     served = (row for row in list_deploys(state, stack) if row.status in _SERVED)
@@ -69,7 +70,10 @@ def _follows_failed_runs(state: State, stack: str) -> bool:
 
 
 def make_adoption_checkpoint(plan: Plan) -> StackCheckpoint:
-    """Return the checkpoint of a first deploy that adopts a compose project. A rollback deletes its services."""
+    """Return the checkpoint for a first deploy that adopts a running Compose project.
+
+    A rollback to it deletes the stack's services.
+    """
     before = note_objects(plan.state, plan.stack, list_names(plan.changes))
     coming = hold_back_traffic(plan).coming_ports
     return StackCheckpoint(stack=plan.stack, id=make_id(), is_open=True, before=before, coming_ports=coming)
@@ -80,7 +84,10 @@ def make_id() -> str:
 
 
 def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None) -> list[SetStackCheckpoint]:
-    """Return the command that stores a deploy's checkpoint, if any. One that changes nothing still ends a failure."""
+    """Return the command, if any, that stores a deploy's checkpoint.
+
+    Even a deploy that changes nothing clears a recorded failure.
+    """
     known = state.last_deploys.get(stack)
     wanted = checkpoint or known
     if wanted is not None and wanted.failure is not None:
@@ -89,14 +96,14 @@ def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None
 
 
 def list_names(planned: Sequence[Planned]) -> Names:
-    """Return the objects that a plan creates, updates or deletes. Those of a chart's hooks do not count."""
+    """Return the names of the objects that a plan creates, updates or deletes, except a Helm chart's hooks."""
     changes = [each for each in planned if each.verb in ("create", "update", "delete")]
     own = [each for each in changes if each.spec is None or HOOK not in each.spec.labels]
     return {kind: [each.name for each in own if each.kind == kind] for kind in _KINDS}
 
 
 def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
-    """Return the objects of these names as they are now."""
+    """Capture the current state of the named objects."""
     apps = {name: find_row(state, "apps", stack, name) for name in names["app"]}
     jobs = {name: find_row(state, "jobs", stack, name) for name in names["job"]}
     files = find_files_secret(state, stack)
@@ -114,9 +121,9 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
 
 
 def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
-    """Yield the one-shots that have the specs with which the current deploy has succeeded.
+    """Yield the one-shot services whose specs are still those with which the current deploy succeeded.
 
-    A restore runs them again, and may not get to the end. A rollback must still replace a newer version with them.
+    A restore runs them again, and may not finish. A rollback must still replace a newer version with these specs.
     """
     if (current := find_current_deploy(state, stack)) is None:
         return

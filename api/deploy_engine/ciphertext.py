@@ -1,4 +1,4 @@
-"""Finds values that SOPS has encrypted, which an app would take for its passwords. Pure."""
+"""Detects deploy values that are still SOPS ciphertext, which an app would mistake for its real passwords."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ _MOST_NAMED = 5
 
 
 def note_ciphertext(wanted: Wanted) -> list[Note]:
-    """Return refusals for variables and secrets that are ciphertext.
+    """Return an error note for each variable or secret, up to a limit, whose whole value is SOPS ciphertext.
 
-    Files with more in them are left alone, since an app may run SOPS itself.
+    Files that only contain some ciphertext are accepted, because an app may run SOPS itself.
     """
     places = [place for place, text in _list_values(wanted) if _CIPHERTEXT.fullmatch(text)]
     return [Note(place, _REFUSAL, refused=True) for place in places[:_MOST_NAMED]]

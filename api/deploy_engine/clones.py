@@ -1,4 +1,4 @@
-"""Removes from a clone's specs what would let it act as production. Pure.
+"""Isolates a cloned stack: strips everything from its specs that would let it act as the production stack.
 
 The same rules apply when a stack is cloned, and when production's files are later deployed to the clone.
 """
@@ -28,7 +28,10 @@ _TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
 
 
 def adapt_to_clone(state: State, namespace: str, wanted: Wanted) -> Wanted:
-    """Return `wanted` as the clone in `namespace` gets it. Domains and ports that its source does not have stay."""
+    """Return `wanted` with the isolation rules applied, if `namespace` is a clone.
+
+    The clone keeps the domains and ports that its source stack does not use.
+    """
     if (clone := state.clones.get(namespace)) is None:
         return wanted
     source = [state.apps[key].spec for key in list_keys(state, "apps", clone.source)]
@@ -65,7 +68,7 @@ def isolate_volume(volume: Volume) -> Volume:
 
 
 def list_node_access(spec: WorkloadSpec) -> list[str]:
-    """Return the fields with node access that the workload may depend on."""
+    """Return the spec's fields that grant host access, ignoring mounts of the time zone files."""
     return [
         path
         for path, value in host_access(spec).items()

@@ -1,4 +1,7 @@
-"""The versions of the secrets and config files that hold the contents of a stack's files."""
+"""Tracks which versions of secrets and config files hold the contents of a stack's files.
+
+This avoids rewriting contents that the services already have after a rollback.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +21,14 @@ from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 
 Versions = dict[tuple[str, str], int]
-"""By table and bare name."""
+"""Version numbers, keyed by table and unqualified name."""
 _KINDS = {"secrets": "secret", "config_files": "config-file"}
 
 
 def find_held_versions(state: State, stack: str, wanted: Wanted, read: ReadSecret) -> Versions:
-    """Return the earlier versions to which a rollback has returned the services, if they have the wanted contents.
+    """Return the older versions that a rollback has pinned the services to, if they have the desired contents.
 
-    Writing such a content again would replace every container that mounts it, although nothing changes for them.
+    Writing the same content again would replace every container that mounts it, although nothing changes for them.
     """
     held = {}
     for table, name, content in _list_contents(wanted):
@@ -45,7 +48,10 @@ def find_held_versions(state: State, stack: str, wanted: Wanted, read: ReadSecre
 
 
 def keep_held_versions(state: State, stack: str, wanted: Wanted, held: Versions) -> Wanted:
-    """Return `wanted` with mounts of the `held` versions, which the next new version replaces, and without writes."""
+    """Return `wanted` with its mounts pinned to the `held` versions, and without writing those contents again.
+
+    The next new version replaces such a pin.
+    """
 
     def hold(table: str, mount: DataMount) -> DataMount:
         if (version := held.get((table, mount.name))) is None or mount.is_fixed:
@@ -60,7 +66,10 @@ def keep_held_versions(state: State, stack: str, wanted: Wanted, held: Versions)
 
 
 def record_versions(state: State, stack: str, wanted: Wanted, planned: Sequence[Planned], held: Versions) -> Wanted:
-    """Return `wanted` with these versions in its source, so that the status can tell when a user has added another."""
+    """Return `wanted` with the resulting versions recorded in its source.
+
+    The stack's status uses them to detect when a user has added another version.
+    """
     if (rendering := wanted.rendering) is None:
         return wanted
     written, versions = {(each.kind, each.name) for each in planned if each.operation}, dict(held)
@@ -69,7 +78,7 @@ def record_versions(state: State, stack: str, wanted: Wanted, planned: Sequence[
         versions[table, name] = (0 if row is None else row.version) + ((_KINDS[table], name) in written)
     source = rendering.source
     for table, field in FIELDS.items():
-        # The password of an added database is not from the files.
+        # An add-on database's password does not come from the files.
         own = {mount.name for spec in source.apps.values() for mount in list_data_mounts(spec, table)}
         found = {name: versions[table, name] for name in sorted(own) if (table, name) in versions}
         source = replace(source, **{field: getattr(source, field) | found})
@@ -84,7 +93,10 @@ def _list_contents(wanted: Wanted) -> Iterator[tuple[str, str, ComposeContent]]:
 
 
 def _find_held_version(state: State, table: str, row: Versioned, wanted: Wanted) -> int:
-    """Return 0 unless the services are held at one version, and the deploy leaves no other user with the newest."""
+    """Return the single older version that the services are pinned to, or 0.
+
+    Also return 0 if an app or job outside this deploy would keep using the newest version.
+    """
     versions = set()
     for key in list_users(state, table, row.name):
         if (app := state.apps.get(key)) is None:

@@ -1,8 +1,9 @@
-"""The spec of each kind of database that can be added to a stack. Pure.
+"""The app specs of the add-on databases that a user can add to a stack: PostgreSQL, MariaDB and Redis.
 
-The password is a secret of its own, and specs only refer to it. It is not among the settings, because it must stay
-with the data when they are rolled back or the database is removed. A server takes that password at each start, before
-it counts as ready. So the two agree after a new version, a failover, a clone, and a restore of older data.
+The password is stored in its own secret, which specs only refer to. It is not part of the stack's settings, because it
+must stay with the data when the settings are rolled back or the database is removed. The server sets that password at
+each start, before it counts as ready. Server and secret therefore agree after a new secret version, a failover, a
+clone, or a restore of older data.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from consensus.model.image import repository
 from consensus.model.mounts import DataMount, VolumeMount
 
 ENGINE_LABEL = "hivemind.database"
-"""The label of the volume; its value is the engine that has written the data."""
+"""The volume label whose value is the database engine that wrote the data."""
 _POSTGRES_DATA = "/var/lib/postgresql/data"
 # The image trusts local logins. The commit must not wait for a standby, which connects only to a ready server. While
 # the server replays its WAL, the statement fails, and the check is repeated.
@@ -48,7 +49,7 @@ exec docker-entrypoint.sh $server "$@"
 
 
 class _Kind(Struct, frozen=True, kw_only=True):
-    """The conventions of an official image. `args` may contain ``{password}``."""
+    """The conventions of a database's official image. `args` may contain the placeholder ``{password}``."""
 
     directory: str
     variable: str = "DATABASE_URL"
@@ -80,7 +81,7 @@ _KINDS: Mapping[Engine, _Kind] = {
 
 
 def mount_password(database: str) -> DataMount:
-    """Return the mount that the references to the password need."""
+    """Return the secret mount that is needed to resolve references to the database's password."""
     return DataMount(name=name_password(database), env=name_reference(database))
 
 
@@ -89,9 +90,10 @@ def get_default_variable(engine: Engine) -> str:
 
 
 def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
-    """Each of these servers opens its port only after it has set up its data.
+    """Build the app spec of an add-on database.
 
-    It has no later check, because a restart would not help a busy server, and MariaDB logs every probe.
+    A startup check suffices, because each of these servers opens its port only after initializing its data. There is no
+    later health check, because a restart would not help a busy server, and MariaDB logs every probe.
     """
     kind, password = _KINDS[engine], refer_to_password(database)
     spec = AppSpec(
@@ -113,7 +115,10 @@ def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
 
 
 def add_password_step(spec: AppSpec, engine: Engine) -> AppSpec:
-    """Return the spec of a server that takes the password in its secret at each start. Redis has it as an argument."""
+    """Return `spec` with a step that sets the server's password from its secret at each start.
+
+    Redis needs no such step, because it gets the password as an argument.
+    """
     if engine == "postgres":
         command = ["sh", "-c", _POSTGRES_CHECK, SET_PASSWORD]
         return replace(spec, startup_check=HealthCheck(command=command, interval="2s", timeout="30s", retries=1000))

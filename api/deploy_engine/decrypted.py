@@ -1,4 +1,4 @@
-"""The values that a client has decrypted, which a deploy treats as secret variables. Pure."""
+"""Handles values that the client has decrypted from encrypted files. A deploy treats them as secret variables."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from msgspec import Meta, Struct
 from consensus.model.secret_references import SHORTEST
 
 NAME_PREFIX = "DECRYPTED_"
-"""Keeps their names apart from those of a stack's other secret variables."""
+"""Prefix that keeps these variables' names distinct from a stack's other secret variables."""
 
 
 class DecryptedValue(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A value from an encrypted file. It is stored as a secret, and specs get a reference in its place.
+    """A value decrypted from an encrypted file. It is stored as a secret, and specs get a reference to it instead.
 
     Attributes:
-        name: its variable, or its path in the values of a chart.
-        file: its env file, relative to the compose file.
-        keep_in_file: whether the stored env file keeps the value, because it is used where no reference works.
+        name: the variable's name, or its path in a Helm chart's values.
+        file: the env file that it comes from, relative to the compose file.
+        keep_in_file: whether the stored env file keeps the value, because it is used where a reference does not work.
     """
 
     name: str
@@ -35,9 +35,10 @@ DecryptedValues = Annotated[list[DecryptedValue], Meta(max_length=5000)]
 
 
 def name_variables(decrypted: Iterable[DecryptedValue], release: str = "") -> dict[str, str]:
-    """Return the values that are worth hiding, each once, by the names of their secret variables.
+    """Assign a secret variable name to each distinct decrypted value, skipping booleans and very short values.
 
-    Names depend on the file or the Helm `release`, since several of those may define one name in a namespace.
+    The names depend on the file or the Helm `release`, because several of those may define the same name in one
+    namespace.
     """
     variables: dict[str, str] = {}
     seen, numbers = {"true", "false"}, count(2)

@@ -1,4 +1,4 @@
-"""Turns plans into the rows that record a stack's deploys. Pure."""
+"""Converts deploy plans into the stored records of a stack's deploy history. Does no I/O."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 
 MEMBER_KINDS = {"app": "apps", "job": "jobs", "network-policy": "policies"}
-"""The kinds of objects that a rollback restores, with their fields in `Wanted` and `ReplacedObjects`."""
+"""The kinds of objects that a rollback restores, mapped to their field names in `Wanted` and `ReplacedObjects`."""
 _IMAGE_FIELDS = ("image_digest", "image_architectures")
 
 
 def make_row(
     plan: Plan, author: Author, source: DeploySource, *, deferred: Sequence[Planned] = (), **fields: Any
 ) -> StackDeploy:
-    """Return the next deploy of the stack. `fields` are further ones of the row."""
+    """Build the record of the stack's next deploy. `fields` are additional fields of the record."""
     identity, newest = author.identity, find_newest_deploy(plan.state, plan.stack)
     run = None if identity.run is None else plan.state.pipeline_runs.get(identity.run.id)
     if run is not None:
@@ -49,7 +49,7 @@ def make_row(
 
 
 def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) -> BeginStackDeploy:
-    """Return the command that stores `row`. `pending`: the changes that its batch leaves for later."""
+    """Return the command that stores the deploy record `row`. `pending` are the changes left for a later batch."""
     objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
     for each in pending:
         field = MEMBER_KINDS[each.kind]
@@ -69,7 +69,7 @@ def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) ->
 
 
 def plan_rendering(plan: Plan, first: FirstStage | None = None) -> list[SetStackRendering]:
-    """Return the command that records the plan's rendering, or the part that its `first` stage applies."""
+    """Return the command that stores the plan's rendered specs, or only the part that its `first` stage applies."""
     state, rendering = plan.state, find_applied_rendering(plan)
     if state.feature_level < STORED_SOURCES:
         return []
@@ -87,7 +87,10 @@ def plan_rendering(plan: Plan, first: FirstStage | None = None) -> list[SetStack
 def describe_changes(
     state: State, planned: Sequence[Planned], deferred: Sequence[Planned] = ()
 ) -> tuple[ObjectChange, ...]:
-    """Return one change for each object. Of unchanged objects only apps and jobs, whose health the deploy observes."""
+    """Return one change summary per object.
+
+    Unchanged objects are included only if they are apps or jobs, whose health the deploy monitors.
+    """
     later, found = {(each.kind, each.name) for each in deferred}, dict[tuple[str, str], ObjectChange]()
     for each in planned:
         # A job may be deleted and created again, or be updated and then run.

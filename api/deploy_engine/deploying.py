@@ -1,4 +1,4 @@
-"""Deploys a stack or manifests as one change: render, plan and commit."""
+"""Deploys a stack or a set of manifests as one atomic change: render, plan and commit."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
-"""Network policies belong to no namespace, so a role for a namespace lacks it."""
+"""The permission to change network policies. They belong to no namespace, so a namespace-scoped role lacks it."""
 _READ_FILES = Need(Access.VIEW, "config-files:read")
 _UNKNOWN = Provenance()
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
@@ -82,17 +82,21 @@ async def deploy(
     submission: Submission = UNRECORDED,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
-    """Render the objects of files with the stack's settings, and create, update and delete: all of them, or none.
+    """Render a stack's files with its settings, and apply the resulting creates, updates and deletes atomically.
 
-    See `changes` for `owner` and `prune`. `more` are further operations of the same change, by their names for
-    messages. `follows_hooks`: whether hooks, which a dry run leaves out, may first create what the objects need.
-    `submission`: how a stack is deployed. `secret_variables`: those of the namespace's stack.
+    See `changes` for `owner` and `prune`.
+
+    Args:
+        secret_variables: the secret variables of the namespace's stack.
+        follows_hooks: whether hooks, which a dry run skips, may first create things that the objects need.
+        submission: the options for submitting a stack deploy.
+        more: additional operations in the same change, keyed by the titles to use in messages.
 
     Raises:
-        ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
+        ApiError: the desired state is invalid, or a change was rejected. Nothing was changed.
     """
     seen = check_request(call, namespace, submission)
-    # Hooks and manifests that are applied manually are only a part of a stack.
+    # Hooks and manually applied manifests are only part of a stack.
     is_whole = owner is not None and (prune or (owner.label == STACK_LABEL and submission.is_recorded))
     labels = {owner.label: owner.name} if owner is not None and is_whole else None
     wanted = await render_files(call, namespace, wanted, secret_variables, provenance, labels=labels, prune=prune)
@@ -120,7 +124,7 @@ async def commit(
     dry_run: bool,
     follows_hooks: bool = False,
 ) -> Deployed:
-    """Commit or rehearse the result of `prepare`, with the arguments of `deploy`. Raises ApiError."""
+    """Commit or dry-run the result of `prepare`. The arguments are those of `deploy`. Raises `ApiError`."""
     state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
@@ -137,7 +141,7 @@ async def commit(
     else:
         done = await execute(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
-    # Networks that a file declares have a note; the other services are in the one of their stack.
+    # Networks declared in a file already get a note, and the other services are in their stack's default network.
     ignored = [
         *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
         *warn_of_placement(call.state, specs),
@@ -155,7 +159,11 @@ async def commit(
 
 
 def _plan_stored_settings(call: Call, namespace: str, wanted: Wanted) -> dict[str, Operation]:
-    """Files change only what the settings record of a deploy, which a user who may not write secrets can leave."""
+    """Return the operations that update the stack's stored settings.
+
+    Deploying files changes only the settings' record of the deploy, so this is skipped for a user who may not write
+    secrets.
+    """
     needs = (Need(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
     may_write = all(call.identity.reach(need).holds(namespace) for need in needs)
     if wanted.settings is None or namespace in call.state.previews or not may_write:
@@ -168,10 +176,10 @@ def _is_of_stack(call: Call, owner: Owner | None) -> bool:
 
 
 def check_request(call: Call, namespace: str, submission: Submission = UNRECORDED) -> State:
-    """Raise ApiError if the cluster or the user cannot deploy. Return the state from which the render starts."""
+    """Raise `ApiError` if the cluster or the user cannot deploy. Return the state that rendering starts from."""
     if call.state.feature_level < NAMES_PER_NAMESPACE:
         raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
-    # The plan tells which apps there are, and whether their variables have the given values.
+    # The plan reveals which apps exist, and whether their variables have the given values.
     call.identity.authorise_in(SEE_ENV, namespace)
     submission.check(call.state)
     return call.state
@@ -188,9 +196,9 @@ async def prepare(
     dry_run: bool = False,
     submission: Submission = UNRECORDED,
 ) -> tuple[Plan, list[str]]:
-    """Return the plan that leads to rendered objects, and the warnings about its images. Raises ApiError.
+    """Return the plan that applies the rendered objects, and the warnings about its images. Raises `ApiError`.
 
-    `seen`: the result of `check_request`.
+    `seen` is the result of `check_request`.
     """
     stage = submission.stage
     if _is_of_stack(call, owner):
@@ -209,7 +217,7 @@ async def prepare(
     suggestions = wanted.suggestions if suggests else ()
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes, *suggestions))
     if stage == "last":
-        # What the first stage has begun must not begin again.
+        # Do not repeat the starts and restarts that the first stage has already triggered.
         wanted = replace(wanted, starts=False, restarts=frozenset(), repeated=frozenset())
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
@@ -260,7 +268,7 @@ def _read_secret(call: Call, state: State, namespace: str, name: str, version: i
 
 
 async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:
-    """Return the secrets that have the wanted value already."""
+    """Return the names of the secrets that already have the desired value."""
     same = set()
     for name, content in wanted.secrets.items():
         row = call.state.secrets.get(find_or_make_key(map_namespaces(call.state, "secrets"), namespace, name))
@@ -274,7 +282,7 @@ async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[
 async def _prepare_fields(
     call: Call, state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]
 ) -> PlanFields:
-    """Collect the contents that the changes of fields show, and those that they must hide."""
+    """Build the field differ for a dry run, with the file contents to show and the secret values to redact."""
     renewed = {(_TABLES[each.kind], each.name) for each in planned if each.kind in _TABLES and each.verb == "update"}
     files = {
         name: await data_body.read(f"configs.{name}", content.content or "", content.encoding)
@@ -288,7 +296,7 @@ async def _prepare_fields(
         if row is None:
             continue
         for version in row.versions:
-            # A value that this node cannot open is none that it could recognise in other fields.
+            # A value that this node cannot decrypt cannot be recognized in other fields either.
             with suppress(SecretUnavailable):
                 values.add(call.deps.secret_values.open(state, row.name, version))
     may_read = call.identity.reach(_READ_FILES).holds(namespace)
@@ -303,7 +311,7 @@ def _describe_plan(planned: Planned, fields: PlanFields) -> DeployedObject:
 async def delete(
     call: Call, namespace: str, unwanted: Sequence[Wanted], *, volumes: bool = False, more: Mapping[str, Operation] = {}
 ) -> list[DeployedObject]:
-    """Delete what exists of `unwanted`, all of it or nothing. Volumes stay unless asked."""
+    """Atomically delete the existing objects in `unwanted`. Volumes are deleted only if `volumes` is set."""
     if not call.identity.reach(_CHANGE_POLICIES).holds(None):
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
     planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]
@@ -322,9 +330,10 @@ async def delete(
 
 
 def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
-    """Raise Conflict if containers use one of `volumes` whose app or job is not in `deleted`. Both are keys.
+    """Raise `Conflict` if one of `volumes` is used by an app or job that is not in `deleted`. Both hold row keys.
 
-    Volumes that are deleted together with their apps are deleted by force, because the containers still end.
+    This check is needed because volumes that are deleted together with their apps are force-deleted while the
+    containers are still stopping.
     """
     for volume in volumes:
         owners = {task.app for task in state.list_volume_users(volume) if not task.is_ended_attempt} - set(deleted)

@@ -1,4 +1,4 @@
-"""Chooses the image digests of a deploy. `api.specs.kept_images` says when the running ones stay."""
+"""Resolves a deploy's image tags to digests. `api.specs.kept_images` decides when the running digests are kept."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _NOT_FOLLOWED = "was not looked up, because only routes change; deploy again to 
 
 
 class PinnedPlan(Struct, frozen=True):
-    """The wanted objects with their digests, and the changes that lead to them."""
+    """The desired objects with their image digests pinned, and the changes that apply them."""
 
     wanted: Wanted
     planned: list[Planned]
@@ -51,7 +51,10 @@ async def plan_with_digests(
     owner: Owner | None,
     stage: Stage | None,
 ) -> PinnedPlan:
-    """Look up the tags that the deploy follows. `plan` blocks, and returns the changes for its argument."""
+    """Resolve the image tags that the deploy tracks, and return the plan with their digests pinned.
+
+    `plan` is a blocking function that returns the changes for a desired state.
+    """
     state, pulls, requested = call.state, wanted.pulls, wanted
     stored = await trio.to_thread.run_sync(list, _list_stored(state, namespace, wanted, owner))
     running = await trio.to_thread.run_sync(RunningImages, state, stored)
@@ -64,7 +67,7 @@ async def plan_with_digests(
         spec = running.pin(spec, _select_built(state, namespace, held), retries=True)
         return running.pin(running.keep(spec) if keeps(spec) else spec, held, retries=pulls)
 
-    # In threads, because hundreds of apps take longer than the event loop may be held.
+    # In threads, because hundreds of apps would block the event loop for too long.
     wanted = await trio.to_thread.run_sync(_map_specs, wanted, pin_known)
     planned = await trio.to_thread.run_sync(plan, wanted)
     rerouted = set() if pulls else await trio.to_thread.run_sync(_list_rerouted, state, planned)
@@ -88,7 +91,7 @@ async def plan_with_digests(
 
     def pin_found(spec: W) -> W:
         spec = running.pin(spec, for_changed if spec.name in changed else for_all, retries=pulls)
-        # An update without a digest would look the tag up by itself.
+        # An update without a digest would resolve the tag again.
         return running.keep(spec) if spec.name in rerouted else spec
 
     pinned = await trio.to_thread.run_sync(_map_specs, wanted, pin_found)
@@ -120,7 +123,7 @@ async def _keep_identical(call: Call, requested: Wanted, pinned: Wanted, stored:
 
 
 def _list_stored(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[WorkloadSpec]:
-    """Yield the specs of the existing apps and jobs that are wanted, or belong to `owner`."""
+    """Yield the specs of the existing apps and jobs that are in `wanted` or belong to `owner`."""
     for table, names in (("jobs", wanted.jobs), ("apps", wanted.apps)):
         home, rows = map_namespaces(state, table), getattr(state, table)
         named = [rows[key] for name in names if (key := find_key(home, namespace, name)) is not None]
@@ -130,7 +133,7 @@ def _list_stored(state: State, namespace: str, wanted: Wanted, owner: Owner | No
 
 
 def _select_built(state: State, namespace: str, held: Mapping[str, ImageFound]) -> dict[str, ImageFound]:
-    """Return the images that were built from the project's files. These files ask for exactly that image."""
+    """Return the images that were built from the project's files, which therefore require exactly those images."""
     return {tag: held[tag] for tag in held if (version := state.find_held_image(tag, namespace)) and version.made_from}
 
 

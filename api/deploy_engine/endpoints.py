@@ -1,4 +1,4 @@
-"""Adapts names and ports of services to clusters that have no stable addresses or modes of ports yet. Pure."""
+"""Downgrades service names, routes and ports for clusters whose older nodes lack the newer networking features."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.store.state import State
 
 
 def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
-    """Return `wanted` as the cluster can store it, with notes on what names then do otherwise."""
+    """Return `wanted` without the routing and addressing features that the cluster lacks, with notes on the effects."""
     wanted = _adapt_routes(state, wanted)
     notes = (*wanted.notes, *_check_addresses(state, wanted))
     if state.feature_level >= STABLE_ADDRESSES:
@@ -32,7 +32,7 @@ def adapt_endpoints(state: State, wanted: Wanted) -> Wanted:
 
 
 def _adapt_routes(state: State, wanted: Wanted) -> Wanted:
-    """Leave out the settings that labels of Traefik give routes, and that older nodes have ignored in those labels."""
+    """Drop route settings that come from Traefik labels if older nodes, which ignored those labels, lack them."""
     apps, notes = dict(wanted.apps), list(wanted.notes)
     for field, default in (("compress", False), ("hsts", None), ("strip_prefix", "")):
         for name, spec in apps.items() if state.feature_level < FIELDS_SINCE[HttpRoute, field] else ():
@@ -43,7 +43,7 @@ def _adapt_routes(state: State, wanted: Wanted) -> Wanted:
 
 
 def adapt_port_modes(state: State, wanted: Wanted) -> Wanted:
-    """Return `wanted` without the mode `host`, and with notes that say so, if some nodes do not know that mode."""
+    """If some nodes do not support the `host` port mode, replace it with `ingress` and add a note."""
     if state.feature_level >= PUBLISH_MODES:
         return wanted
     apps = {

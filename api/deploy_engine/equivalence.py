@@ -1,8 +1,8 @@
-"""Keeps the running containers of a service whose wanted spec is only written differently.
+"""Avoids replacing a service's containers when its desired spec is equivalent to the running one.
 
-The spec may order its mounts differently, have plain text where an earlier version has put a reference to an equal
-secret value, or need a value that the service has as an older version of its secret, as after a rollback. The next
-real update gives the service the wanted form.
+The desired spec may order its mounts differently, have plain text where the running spec refers to a secret with the
+same value, or need a value that the service already has in an older secret version, as after a rollback. The service
+switches to the desired form at its next real update.
 """
 
 from __future__ import annotations
@@ -30,18 +30,21 @@ from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]
-"""`(name, version)` → the value; None if the node cannot decrypt it. Version 0 is the newest."""
+"""Reads a secret: `(name, version)` → the value, or None if the node cannot decrypt it. Version 0 is the newest."""
 GENERATED = ("variable.", "setting.")
 _IN_PLACE = ("routes", "ports", "replicas")
-"""A change of these fields alone needs no new containers."""
+"""The fields that can change without replacing containers."""
 _WITH_REFERENCES = EXPANDED_FIELDS | {"secrets", "sidecars", "init_containers"}
 
 
 def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[Planned], read: ReadSecret) -> Wanted:
-    """Return `wanted` with the running form of each equivalent service; `wanted` itself if there is none."""
+    """Return `wanted` with each equivalent service's spec replaced by the running one.
+
+    If there is no such service, return the same object.
+    """
     updates = (each for each in planned if each.verb == "update" and each.spec is not None)
     running = {each.name: as_request(state, each.before) for each in updates if isinstance(each.before, WorkloadSpec)}
-    # The deploy itself brings a rotated secret, so that its success includes that rollout.
+    # Let the deploy itself roll out a rotated secret, so that its success includes that rollout.
     apps = {name: find_row(state, "apps", stack, name) for name in running.keys() & wanted.apps.keys()}
     running = {
         name: live for name, live in running.items() if name not in apps or not find_new_versions(state, apps[name])
@@ -70,7 +73,7 @@ def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[
 
 
 def _select_in_place(live: WorkloadSpec, spec: WorkloadSpec) -> dict[str, Any]:
-    """Return the wanted values of the fields that need no new containers, with the items in their running order."""
+    """Return the desired values of the fields that need no new containers, keeping the items in their running order."""
     if not (isinstance(live, AppSpec) and isinstance(spec, AppSpec)):
         return {}
     changed = apply_changes(live, live, spec, lambda path, _: path[0] in _IN_PLACE)
@@ -82,7 +85,7 @@ def _has_same_traffic(form: Any, live: Any) -> bool:
 
 
 def _record(rendered: Mapping[str, Any], specs: Mapping[str, Any], forms: Mapping[str, Any]) -> dict[str, Any]:
-    """The kept form must not count as a manual change."""
+    """Apply the kept running specs to the recorded rendering, so that they do not look like manual changes."""
     return {
         name: apply_changes(spec, follow_newest(specs[name]), follow_newest(forms[name]), lambda *_: True)
         if name in forms
@@ -102,7 +105,7 @@ def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: Wanted, read:
         return False
     old, new = replace(live, **_select_in_place(live, spec)), spec
     if _count_references(old) < _count_references(new):
-        # A value is to become secret.
+        # A plain value is becoming a secret, which is a real change.
         return False
     if any(path[0] not in _WITH_REFERENCES for path in list_differences(normalize(old), normalize(new))):
         return False
@@ -124,7 +127,7 @@ def _count_references(spec: WorkloadSpec) -> int:
 
 
 def _resolve(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> WorkloadSpec | None:
-    """Return what the containers get, for a comparison; None if a value is unknown."""
+    """Return the spec with its secret references expanded, for comparison, or None if a value is unknown."""
     generated = (each for each in data_uses.list_data_mounts(spec, "secrets") if each.name.startswith(GENERATED))
     values = {mount.name: read(mount) for mount in generated}
     if None in values.values():

@@ -1,4 +1,4 @@
-"""Commits or rehearses the operations of a plan as one change."""
+"""Commits or dry-runs the operations of a deploy plan as one atomic change."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from consensus.commands import AnyCommand
 
 
 class DeployedObject(Struct, frozen=True, kw_only=True):
-    """An object, and what the deploy does with it: create, update, start, restart, run, delete or none.
+    """One object of a deploy, and its change: create, update, start, restart, run, delete or none.
 
     Attributes:
-        deployment_id: the deployment that updates the app, which may have been running already.
-        fields: in the response to a dry run, what an update changes, compared with what runs.
+        deployment_id: the rollout that updates the app. It may already have been in progress.
+        fields: in a dry run, the fields that an update changes, compared with what is running.
     """
 
     kind: str
@@ -33,10 +33,10 @@ class Deployed(Struct, frozen=True):
     """The result of a deploy.
 
     Attributes:
-        warnings: what the objects do otherwise than their author may expect.
-        deferred: the changes that wait for the last stage.
+        warnings: ways in which the objects behave differently than their author may expect.
+        deferred: the changes that wait for the deploy's last stage.
         checkpoint: the id of the checkpoint to which this deploy can be rolled back.
-        deploy: its number among the stack's deploys.
+        deploy: the deploy's number in the stack's history.
     """
 
     objects: list[DeployedObject]
@@ -47,7 +47,7 @@ class Deployed(Struct, frozen=True):
 
 
 def list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
-    """Return the operations in their order, each with its title."""
+    """Return the plan's operations in execution order, each with its title."""
     steps = [
         *((each, each.release) for each in planned),
         *((each, each.operation) for each in planned),
@@ -66,7 +66,10 @@ async def rehearse_plan(
 async def execute(
     call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
 ) -> Deployed:
-    """Commit the changes and `records` together. The result has the warnings about volumes. Raises ApiError."""
+    """Commit the changes and the `records` commands atomically. Raises `ApiError`.
+
+    The result includes the warnings about volumes.
+    """
     steps = [*list_steps(permit_generated_secrets(call, planned)), *more.items()]
     operations, titles = (
         [operation for _, operation in steps],
@@ -88,7 +91,7 @@ async def execute(
 
 
 def describe_object(planned: Planned, done: object = None) -> DeployedObject:
-    """Describe the change of one object for the client. `done`: the answer of the operation."""
+    """Describe one object's change for the client. `done` is the response of its operation."""
     return DeployedObject(
         kind=planned.kind,
         name=planned.name,

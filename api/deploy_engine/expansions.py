@@ -1,4 +1,4 @@
-"""Checks the variables that name others, or that have the name under which a database's clients get its URL. Pure."""
+"""Validates stack variables that refer to other variables, or that shadow a database's URL variable."""
 
 from __future__ import annotations
 
@@ -11,14 +11,18 @@ from consensus.model.stack_settings import StackSettings
 
 
 def needs_database_variables(body: StackSettingsChange) -> bool:
-    """Return whether the request has a field that older nodes would ignore in the stored settings."""
+    """Return whether the request uses a field that older nodes would ignore in the stored settings."""
     changes = (each for _, variables in _list_changes(body) for each in variables.values())
     flagged = any(isinstance(each, VariableChange) and (each.expand or each.override_database) for each in changes)
     return flagged or any(each.database and each.database.applies_password for each in body.services.values())
 
 
 def check_expansions(body: StackSettingsChange, present: StackSettings, changed: StackSettings) -> None:
-    """Raise InvalidRequest for a new value that names an unknown variable, and Conflict if an older one would."""
+    """Check that all references between variables resolve after the change.
+
+    Raises `InvalidRequest` if a new value refers to an unknown variable, and `Conflict` if the change would break an
+    existing reference.
+    """
     before = set(_list_unknown(present))
     for service, name, unknown in _list_unknown(changed):
         place = f"services.{service}.variables.{name}" if service else f"variables.{name}"
@@ -42,13 +46,13 @@ def check_expansions(body: StackSettingsChange, present: StackSettings, changed:
 
 
 def _list_changes(body: StackSettingsChange) -> Iterator[tuple[str, VariableChanges]]:
-    """Yield the changed variables by service; "" is the stack."""
+    """Yield each service with its changed variables. "" stands for the stack-level variables."""
     yield "", body.variables
     yield from ((name, each.variables) for name, each in body.services.items())
 
 
 def _list_unknown(settings: StackSettings) -> Iterator[tuple[str, str, str]]:
-    """Yield the service, the expanded variable and the name of each reference without a value."""
+    """Yield (service, variable, referenced name) for each reference that has no value."""
     scopes: list[tuple[str, Mapping[str, str]]] = [("", settings.unexpanded_variables)]
     known = settings.file_variables
     for service, variables in (*scopes, *((name, known) for name in settings.services)):
@@ -61,7 +65,10 @@ def _list_unknown(settings: StackSettings) -> Iterator[tuple[str, str, str]]:
 
 
 def warn_of_kept_urls(body: StackSettingsChange, rendered: StackSettings) -> Iterator[str]:
-    """Yield a warning for each new stack variable that a database's clients do not get. `rendered` has `hidden`."""
+    """Yield a warning for each new stack variable that does not override a database's URL for its clients.
+
+    `rendered` must have its `hidden` field filled in.
+    """
     for database, added in rendered.databases.items():
         clients = [name for name in sorted(rendered.hidden) if database in rendered.list_connections(name)]
         if clients and body.variables.get(added.variable) is not None:

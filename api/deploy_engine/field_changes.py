@@ -1,7 +1,8 @@
-"""Resolves a request's `edit`, `patch` and `unset` into changes of a service's stored settings. Pure.
+"""Resolves a request's `edit`, `patch` and `unset` into changes to a service's stored settings. Does no I/O.
 
-Variables, routes, limits and the replica count have their own places in the settings, with rules for secrets and
-guards. A patch of these fields is therefore translated into the request's older fields, so each has only one store.
+Variables, routes, resource limits and the replica count have dedicated places in the settings, with their own rules for
+secrets and access guards. A patch of these fields is therefore translated into the request's older, dedicated fields,
+so that each value is stored in only one place.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ from consensus.model.stack_settings import ServiceSettings, StackSettings
 
 
 def resolve_fields(body: StackSettingsChange, settings: StackSettings, source: StoredSource) -> StackSettingsChange:
-    """Return a request without `edit`, whose `patch` and `unset` name single stored entries. Raises ApiError."""
+    """Return the request with `edit` resolved, and with `patch` and `unset` naming individual stored entries.
+
+    Raises `ApiError` if the request is invalid.
+    """
     services, specs = dict(body.services), source.apps | source.jobs
     for name, change in body.services.items():
         if change.patch or change.unset or change.edit is not None:
@@ -61,7 +65,8 @@ def _resolve(place: str, change: ServiceChange, own: ServiceSettings, base: AppS
         outer = secret.get(each.path, each.path)
         replaced = {path for path in saved if path[: len(outer)] == outer}
         unset |= replaced
-        # If only a setting had added the value, a stored removal would hide what the files add there later.
+        # If the value came only from a setting, do not store its removal: that would hide what the files add there
+        # later.
         is_only_saved = bool(replaced) and base is not None and read_path(base, each.path) in (None, [], {})
         if not is_only_saved and each.path != ("replicas",):
             kept.append(each)

@@ -1,6 +1,6 @@
-"""Refuses patches and extensions that a request must not store. Pure.
+"""Validates the patches and service extensions in a stack settings request before they are stored.
 
-A deploy validates the rendered specs. These checks cover what it cannot know, and services that do not exist yet.
+A deploy validates the rendered specs. These checks cover what a deploy cannot know, and services that do not exist yet.
 """
 
 from __future__ import annotations
@@ -24,11 +24,14 @@ _OF_DATABASES = {
     "autoscale": "two servers would damage the database",
 }
 _DEPENDENT_FIELDS = ("memswap_limit", "gpu_vendor", "without_copy", "pre_stop", "sidecars", "init_containers")
-"""Whether their values are valid depends on other fields, which the files may set."""
+"""Fields whose validity depends on other fields, which the files may set."""
 
 
 def check_fields(body: StackSettingsChange, settings: StackSettings, running: Wanted) -> None:
-    """Raise InvalidRequest unless the request's patches and extensions are valid. `settings` include them."""
+    """Raise `InvalidRequest` unless the request's patches and extensions are valid.
+
+    `settings` must already include the request's changes.
+    """
     refuse_problems(
         (f"services.{name}.{field}", text)
         for name, change in body.services.items()
@@ -65,7 +68,10 @@ def _name_field(path: str) -> str:
 
 
 def _find_spec(name: str, own: ServiceSettings, running: Wanted) -> AppSpec | JobSpec | None:
-    """Return a spec of the service's kind. An extension's kind depends on its settings, and not on what runs."""
+    """Return the spec that tells whether the service is an app or a job, or None.
+
+    It is None for a service that extends another, whose kind depends on its settings and not on what is running.
+    """
     return None if own.extends else own.spec or running.specs.get(name)
 
 

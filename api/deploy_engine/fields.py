@@ -1,4 +1,4 @@
-"""The fields that a plan changes, for people to read. Pure."""
+"""Builds the human-readable, field-level diff of a deploy plan, with secret values redacted."""
 
 from __future__ import annotations
 
@@ -21,16 +21,17 @@ from consensus.queries import data_uses
 from consensus.store.state import State
 
 _SHORTEST_PART = 8
-"""A shorter value of a secret may be part of another text by chance."""
+"""Shorter secret values are not redacted inside other text, because they could match by chance."""
 
 
 class PlanFields:
-    """Describes the changes of one plan.
+    """Computes the field-level changes of one plan.
 
     Args:
-        renewed: the tables and names of the secrets and config files that the plan gives a new version.
-        files: the wanted contents of config files by their names; None if the user may not read config files.
-        secret_values: what no field may show. Charts, for example, repeat passwords in variables and config files.
+        renewed: the secrets and config files that get a new version, as (table, name).
+        files: the desired contents of config files by name, or None if the user may not read config files.
+        secret_values: the values to redact from all fields. Helm charts, for example, repeat passwords in variables and
+            config files.
     """
 
     def __init__(
@@ -45,12 +46,12 @@ class PlanFields:
         self._files = files
         self._secret_values = frozenset(secret_values)
         parts = {part for value in secret_values for part in (value, *value.splitlines())}
-        # The changed lines of a file may have a part of a value, and JSON has it with escapes.
+        # A file's changed lines may contain only part of a value, and JSON contains it in escaped form.
         parts |= {msgspec.json.encode(part).decode()[1:-1] for part in parts}
         self._secret_parts = sorted((part for part in parts if len(part) >= _SHORTEST_PART), key=len, reverse=True)
 
     def describe(self, planned: Planned) -> list[FieldChange]:
-        """Return the changed fields of an updated object; nothing for others."""
+        """Return the changed fields of an updated object, or an empty list for any other change."""
         changes = self._compare(planned) if planned.verb == "update" else ()
         return [replace(each, old=self._hide(each.old), new=self._hide(each.new)).shorten() for each in changes]
 
@@ -68,7 +69,7 @@ class PlanFields:
             yield from compare_values(before, after)
 
     def _compare_versions(self, before: AppSpec, after: WorkloadSpec) -> Iterator[FieldChange]:
-        """Yield the secrets and config files of which the app gets another version."""
+        """Yield a change for each secret and config file of which the app gets a different version."""
         for table, field in data_uses.FIELDS.items():
             kept = {mount.name for mount in data_uses.list_data_mounts(after, table) if mount.version is None}
             pins = {mount.name: mount.pinned for mount in data_uses.list_data_mounts(before, table) if mount.pinned}
@@ -79,7 +80,8 @@ class PlanFields:
                 is_renewed = (table, name) in self._renewed
                 if (version := row.version + is_renewed) != pinned:
                     yield FieldChange(f"{field}[{name}]", f"version {pinned}", f"version {version}")
-                # After a rollback, the config file's own change is not the one that the app sees.
+                # After a rollback, the app has an older version, so it sees a different diff than the config file
+                # itself.
                 if table == "config_files" and pinned != row.version and self._files is not None:
                     new = self._files[name] if is_renewed else self._read(key, row.version)
                     for change in compare_files(self._read(key, pinned), new):
@@ -99,7 +101,7 @@ class PlanFields:
 
 
 def _compare_specs(before: WorkloadSpec, after: WorkloadSpec) -> Iterator[FieldChange]:
-    """Yield the differences, without those in what the cluster adds to a spec."""
+    """Yield the differences between two specs, ignoring the fields that the cluster fills in."""
     if isinstance(before, AppSpec) and isinstance(after, AppSpec):
         before, after = (
             upgraded(before),

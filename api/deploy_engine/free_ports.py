@@ -1,4 +1,4 @@
-"""Chooses the ports of the nodes that a file leaves open, as in ``ports: ["80"]``. Pure."""
+"""Assigns node ports to published ports that a file leaves unspecified, as in ``ports: ["80"]``."""
 
 from __future__ import annotations
 
@@ -22,15 +22,16 @@ FREE_PORTS = range(30000, 32768)
 _MOST_SHOWN = 10
 
 _Number = tuple[int, str]
-"""A port of the nodes, and its protocol."""
+"""A node port and its protocol."""
 _Purpose = tuple[int, str, str | None, int | None]
-"""The container port, protocol, service and service port of a port."""
+"""Identifies a published port: (container port, protocol, service, service port)."""
 
 
 def assign_free_ports(state: State, namespace: str, wanted: Wanted) -> Wanted:
-    """Return `wanted` with a port of the nodes for each of its `unnumbered_ports`, and with notes that name them.
+    """Return `wanted` with a node port assigned to each of its `unnumbered_ports`, and notes that list them.
 
-    A port keeps the number that an earlier deploy chose. If too few ports are free, the note is a refusal.
+    A port keeps the number that an earlier deploy chose. If too few ports are free, the note is an error that rejects
+    the deploy.
     """
     names = sorted(name for name, ports in wanted.unnumbered_ports.items() if ports and name in wanted.apps)
     if not names:
@@ -67,13 +68,13 @@ def _list_numbers(spec: AppSpec) -> Iterator[_Number]:
 
 
 def _is_stored(state: State, number: _Number) -> bool:
-    """Return whether an app or a service has the port."""
+    """Return whether an app or a service already uses the port."""
     indexes = (state.app_by_host_port, state.apps_by_host_address, state.service_by_host_port)
     return any(number in index for index in indexes) or bool(state.get_members(lookups.APPS_BY_BOUND_PORT, number))
 
 
 def _list_unindexed(state: State) -> set[_Number]:
-    """Return the ports of running deployments, of the daemons, and those known to be held."""
+    """Return the ports used by rollouts in progress, by the daemons, or by other programs on the nodes."""
     apps = (state.apps[name] for name in state.changing_apps)
     used = {number for app in apps if app.rollout for number in _list_numbers(find_coming_spec(state, app))}
     for node in state.nodes.values():
@@ -87,7 +88,7 @@ def _get_purpose(port: Port) -> _Purpose:
 
 
 def _map_earlier(state: State, namespace: str, name: str, given: Collection[_Number]) -> dict[_Purpose, list[int]]:
-    """Return the ports in `FREE_PORTS` that the app has now, except those that the file has `given` to any app."""
+    """Return the app's current ports in `FREE_PORTS`, except those that the file explicitly assigns (`given`)."""
     app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), namespace, name))
     earlier: dict[_Purpose, list[int]] = {}
     for port in () if app is None else as_written(state, find_coming_spec(state, app)).ports:
@@ -97,7 +98,11 @@ def _map_earlier(state: State, namespace: str, name: str, given: Collection[_Num
 
 
 def _find_free(state: State, app: str, port: Port, taken: Collection[_Number]) -> int | None:
-    """The search starts at a hash, so that a plan shows the port of its deploy, and a range stays a range."""
+    """Return a free node port, or None.
+
+    The search starts at a hash of the app's name plus the container port, so that a dry run shows the same port as the
+    deploy, and a port range stays contiguous.
+    """
     first = zlib.crc32(app.encode()) + port.container_port
     numbers = (FREE_PORTS[(first + step) % len(FREE_PORTS)] for step in range(len(FREE_PORTS)))
     unclaimed = (number for number in numbers if (number, port.protocol) not in taken)

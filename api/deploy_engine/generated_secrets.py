@@ -1,6 +1,6 @@
-"""Lets every deploy write and mount the secrets that pass a stack's settings on to its containers.
+"""Lets every deploy write and mount the generated secrets that pass a stack's settings to its containers.
 
-Whoever may deploy the stack needs no permission on secrets for these, because the settings decide their values.
+A user who may deploy the stack needs no secrets permission for these, because the settings determine their values.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from consensus.rights.access import SEE_ENV, Access, Need
 
 
 def permit_generated_secrets(call: Call, planned: Sequence[Planned]) -> list[Planned]:
-    """Return the changes, with a deploy's permission for those that copy a stored value. Raises ApiError.
+    """Return the changes, with those that copy a stored setting into a secret needing only the deploy's permission.
 
-    The request may mount these secrets from now on.
+    Also allows the request to mount these secrets from now on. Raises `ApiError`.
     """
     load = cache(partial(load_settings, call))
     for stack in {each.spec.namespace for each in planned if each.spec is not None}:
@@ -52,7 +52,7 @@ def permit_generated_secrets(call: Call, planned: Sequence[Planned]) -> list[Pla
 
 
 def _map_values(settings: StackSettings) -> dict[str, str]:
-    """Return the values that the stack's services may get, by the names of their secrets."""
+    """Return the values that the stack's services may receive, by secret name."""
     # Files get neither overridden values nor the key for encrypted files.
     given = {mount_variable(name).name for text in settings.file_variables.values() for name in REFERENCE.findall(text)}
     withheld = {mount_variable(name).name for name in name_references(settings.secret_variables)} - given

@@ -1,4 +1,4 @@
-"""Records that a deploy leaves held databases as they are (`consensus.queries.data_holds`). Pure."""
+"""Records that a deploy skipped the databases that are on hold (see `consensus.queries.data_holds`)."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from consensus.queries.data_holds import list_held_apps
 
 
 def find_applied_rendering(plan: Plan) -> Rendering | None:
-    """Return the plan's rendering, in which each held app has its running spec and a pending update.
+    """Return the plan's rendered specs, with each held app's running spec and its update marked as pending.
 
-    Otherwise its damage would count as a manual change, which settings changes keep and rollbacks bring back.
+    Otherwise the held app's faulty spec would count as a manual change, which settings changes preserve and rollbacks
+    restore.
     """
     state, rendering = plan.state, plan.wanted.rendering
     for app in map(state.apps.__getitem__, list_held_apps(state)):

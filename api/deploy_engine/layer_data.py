@@ -1,7 +1,7 @@
-"""Asks nodes for the data that a stack's containers have outside their volumes, for its status and its deploys.
+"""Finds data that a stack's containers have written to their writable layer, which a deploy would delete.
 
-Only stacks without a compose file are checked, because their files cannot declare volumes. A check waits for a limited
-time, and raises no error.
+The nodes are queried for the stack's status and before its deploys. Only stacks without a compose file are checked,
+because their files cannot declare volumes. A check has a timeout, and never raises.
 """
 
 from __future__ import annotations
@@ -46,14 +46,17 @@ _MAX_REPLICAS, _MAX_CONTAINERS = 3, 30
 
 
 class _Result(Struct):
-    """What the replicas of an app have, by path. `problem` is why one of them could not be checked."""
+    """The data that an app's replicas have outside their volumes, by path.
+
+    `problem` is the reason why one of the replicas could not be checked.
+    """
 
     found: dict[str, LayerData] = field(default_factory=dict)
     problem: str = ""
 
 
 async def describe_stack_layers(call: Call, stack: str, apps: Sequence[App]) -> list[StackLayerData] | None:
-    """Return the services with data outside their volumes; None if the stack is of a kind that is not checked."""
+    """Return the services that have data outside their volumes, or None if this kind of stack is not checked."""
     state = call.state
     if not _is_generated(find_stored_source(state, stack)):
         return None
@@ -62,7 +65,7 @@ async def describe_stack_layers(call: Call, stack: str, apps: Sequence[App]) -> 
 
 
 async def warn_of_layer_data(call: Call, plan: Plan) -> list[str]:
-    """Return what the plan does to the data in the containers that it replaces. Call it before the plan is applied."""
+    """Return warnings about data in the containers that the plan replaces. Call this before applying the plan."""
     state, stored = plan.state, find_stored_source(plan.state, plan.stack)
     source = stored if plan.wanted.rendering is None else plan.wanted.rendering.source
     is_checked = _is_generated(stored) or _is_generated(source)
@@ -86,7 +89,7 @@ def _is_generated(source: StoredSource | None) -> bool:
 
 
 def _list_replaced(plan: Plan, changes: Sequence[Planned]) -> Iterator[tuple[App, AppSpec | None]]:
-    """Yield the apps that lose their containers, each with its new spec; None if it gets no successors."""
+    """Yield each app whose containers are replaced, with its new spec, or with None if it is stopped or deleted."""
     state = plan.state
     for each in changes:
         app = find_row(state, "apps", plan.stack, each.name)
@@ -151,7 +154,7 @@ def _has_layer(state: State, task: Task) -> bool:
 
 
 async def _check(call: Call, state: State, apps: Sequence[App], *, is_deploy: bool) -> dict[str, _Result]:
-    """Return a result for each app, by its key."""
+    """Query the nodes for each app's data outside volumes, and return the results by app key."""
     results, wait_s = {app.name: _Result() for app in apps}, _DEPLOY_WAIT_S if is_deploy else _STATUS_WAIT_S
     tasks = [task for app in apps for task in list_replicas_with_containers(state, app)[:_MAX_REPLICAS]]
     tasks = [task for task in tasks if _has_layer(state, task) and not is_away(state, task.node_id or "")]

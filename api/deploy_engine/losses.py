@@ -1,4 +1,4 @@
-"""Warnings about the services, variables and volumes that a stack loses with other files or settings. Pure."""
+"""Warnings about the services, variables and volumes that a stack loses when its files or settings change."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from consensus.store.state import State
 
 
 def warn_of_losses(plan: Plan, previous: Rendering, *, dry_run: bool) -> list[str]:
-    """Return the warnings for a deploy of files that replaces the `previous` rendering."""
+    """Return the warnings for a deploy of files that replaces the `previous` rendered specs."""
     variables = set() if plan.wanted.settings is None else set(plan.wanted.settings.all_variables)
-    # Dry runs come without the files, which tell a generated project from a compose file.
+    # Dry runs do not include the files, which are needed to tell a generated project from a compose file.
     of_method = () if dry_run else _warn_of_new_method(plan, previous, variables)
     return [*of_method, *_warn_of_lost_variables(plan, previous, variables)]
 
@@ -24,7 +24,7 @@ def warn_of_losses(plan: Plan, previous: Rendering, *, dry_run: bool) -> list[st
 def warn_of_unmounted_volumes(
     state: State, stack: str, old: Mapping[str, WorkloadSpec], new: Mapping[str, WorkloadSpec]
 ) -> Iterator[str]:
-    """Yield the volumes that settings or a rollback take from a service, with what the service gets instead."""
+    """Yield a warning for each volume that a settings change or rollback unmounts, saying what replaces it."""
     for name in sorted(old.keys() & new.keys()):
         after = {normal(each.mount_path): short(each.name) for each in new[name].volumes}
         for mount in old[name].volumes:

@@ -1,4 +1,4 @@
-"""The domains and ports that a deploy moves from one app to another. Pure."""
+"""Finds the domains and published ports that a deploy moves from one app to another."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consensus.model.app_spec import AppSpec
 
 
 class Entrances(Struct, frozen=True):
-    """The keys of routes, and the ports of the nodes with their protocols. They combine as sets do."""
+    """A set of routes (by key) and published node ports (with their protocols). Supports set operators."""
 
     routes: frozenset[tuple[str, str, bool]]
     ports: frozenset[tuple[int, str]]
@@ -37,13 +37,19 @@ class Entrances(Struct, frozen=True):
         return Entrances(self.routes - other.routes, self.ports - other.ports)
 
     def remove_from(self, spec: AppSpec) -> AppSpec:
-        """Return `spec` without these. It keeps the ports of its containers, so its replicas stay valid."""
+        """Return `spec` without these routes and published ports.
+
+        The container ports are kept, so that the app's replicas need not be replaced.
+        """
         ports = [port.unpublished if (port.host_port, port.protocol) in self.ports else port for port in spec.ports]
         return replace(spec, routes=[route for route in spec.routes if route.key not in self.routes], ports=ports)
 
 
 def list_moving(present: Mapping[str, AppSpec], wanted: Mapping[str, AppSpec]) -> dict[str, Entrances]:
-    """Return, by app, what it has now and only another app is to have. Both arguments are by bare name."""
+    """Return, for each app, the routes and ports that it has now and that move to another app.
+
+    Both arguments are keyed by unqualified app name.
+    """
     given_up = {name: Entrances.of(spec) - Entrances.of(wanted.get(name)) for name, spec in present.items()}
     if not any(given_up.values()):
         return {}

@@ -1,4 +1,4 @@
-"""What a file asks for and Hivemind does otherwise."""
+"""Notes that tell the user where Hivemind deviates from what a compose file or manifest asks for."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from consensus.model.expansion import spend
 
 
 class Note(Struct, frozen=True):
-    """A key of a compose file or a manifest that is not honoured.
+    """A note about a key in a compose file or manifest that Hivemind does not honour.
 
     Attributes:
-        place: the key with its service, such as ``services.web.gpus``.
-        refused: whether the stack would not work as its author expects, so that it is not deployed.
+        place: the key's path, such as ``services.web.gpus``.
+        refused: whether the deploy is rejected, because the stack would not work as its author expects.
     """
 
     place: str
@@ -20,7 +20,7 @@ class Note(Struct, frozen=True):
     refused: bool = False
 
     def __post_init__(self) -> None:
-        # Each of thousands of notes may repeat a long name.
+        # Count the note against the request's budget, because thousands of notes may each repeat a long name.
         spend(size=len(self.place) + len(self.message))
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""The mounts of stacks and manifests in a cluster whose older nodes cannot make them as they are meant. Pure."""
+"""Downgrades the mounts of stacks and manifests for a cluster whose older nodes lack the newer mount options."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DIFFERENCE = (
 
 
 def downgrade_mounts(wanted: Wanted) -> Wanted:
-    """Return `wanted` without the fields of PROJECT_MOUNTS, and with a note for each app or job that had some."""
+    """Return `wanted` without the mount options of feature level `PROJECT_MOUNTS`, noting each affected app or job."""
     apps = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.apps.items()}
     jobs = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.jobs.items()}
     notes = [

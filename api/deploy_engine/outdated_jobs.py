@@ -1,4 +1,4 @@
-"""Warnings about separate jobs that keep an image which a deploy replaces, and so keep running the old code."""
+"""Warns about standalone jobs that still use an image that a deploy replaces, and so keep running old code."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _Container = WorkloadSpec | SideContainer
 def note_outdated_jobs(
     state: State, namespace: str, planned: Iterable[Planned], may_read: Callable[[str], bool]
 ) -> Iterator[Note]:
-    """Yield a note for each job that no stack or release deploys, and that `planned` leaves on an old image.
+    """Yield a note for each job outside any stack or Helm release that `planned` leaves on an old image.
 
-    In `namespace`, that is any version of a replaced image other than the new ones, so that a job is named again
-    if it misses a further release. Other namespaces may have reasons for other versions: there, only the replaced one
-    counts, and only if the caller `may_read` the namespace's jobs.
+    Within `namespace`, every version of a replaced image except the new ones counts as old, so that a job is reported
+    again if it misses another release. Other namespaces may have reasons to use other versions, so there only the
+    replaced version counts, and only if the caller `may_read` that namespace's jobs.
     """
     planned = list(planned)
     pairs = list(_list_replacements(planned))
@@ -41,7 +41,7 @@ def note_outdated_jobs(
             if job.labels.keys() & {STACK_LABEL, RELEASE_LABEL} or (is_near and short(key) in own):
                 continue
             if not may_read(job.namespace) or (not is_near and state.find_held_image(old.image, namespace)):
-                continue  # An image that the cluster holds belongs to its namespace.
+                continue  # An image in the cluster's registry belongs to one namespace.
             for _, used in job.containers:
                 is_old = repository(used.image) == name and (is_near or _runs(used, old))
                 if is_old and not any(_runs(used, each) for each in current):
@@ -61,7 +61,7 @@ def _list_replacements(planned: Iterable[Planned]) -> Iterator[tuple[_Container,
 
 
 def _runs(used: _Container, other: _Container) -> bool:
-    """Return whether `used` runs the image of `other`. One without a digest follows its tag."""
+    """Return whether two containers run the same image. Tags are compared unless both have a digest."""
     digests = known_digest(used.image, used.image_digest), known_digest(other.image, other.image_digest)
     return digests[0] == digests[1] if all(digests) else tagged(used.image) == tagged(other.image)
 

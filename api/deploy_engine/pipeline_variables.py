@@ -1,4 +1,7 @@
-"""Writes a stack's settings when a client changes the variables in its pipeline, which needs no secret permission."""
+"""Updates a stack's settings when a client changes the variables in the stack's Git pipeline.
+
+This requires no secrets permission, although the settings are stored in a secret.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +35,14 @@ from consensus.rights.access import SEE_ENV
 
 
 def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
-    """Return the `config` of a new pipeline with the variables that its stack already has. Raises ApiError."""
+    """Return a new pipeline's `config` with its stack's existing variables added. Raises `ApiError`."""
     if call.state.feature_level < STACK_SETTINGS or not call.reach.holds(stack) or stack in call.state.previews:
         return config
     stored = open_store(call, stack).read_newest()
     shown = show_variables(
         call.state, stack, config, apply_git_variables(stored, GitVariables(), get_git_variables(config))
     )
-    # The cluster refuses the names of missing secrets.
+    # The cluster rejects references to missing secrets.
     shown = replace(
         shown,
         secret_variables=shown.secret_variables | config.secret_variables,
@@ -48,7 +51,7 @@ def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineSta
     if shown == config or not (call.identity.reach(SEE_ENV).holds(stack) or has_one_store(call)):
         return config
     if shown.secrets != config.secrets:
-        # Whoever names the repository could read the secrets there.
+        # Require the permission, because whoever chooses the repository could read the secrets through it.
         call.identity.authorise_in(get_read_need("secrets"), stack)
     rely_on_settings(call, stack, stored)
     return shown
@@ -59,9 +62,9 @@ def has_one_store(call: Call) -> bool:
 
 
 async def propose_with_variables(call: Call, stack: str, command: AnyCommand, config: PipelineStack | None) -> None:
-    """Propose a command for a stack's pipeline together with the settings that have the variables of `config`.
+    """Propose a pipeline command atomically with a settings update that stores the variables of `config`.
 
-    `config` is None for its deletion, after which the stack keeps its variables. Raises ApiError.
+    `config` is None when the pipeline is deleted; the stack then keeps its variables. Raises `ApiError`.
     """
     # The cluster refuses commands for other namespaces, and for the pipelines of previews.
     has_store = has_one_store(call) and call.reach.holds(stack) and stack not in call.state.previews
@@ -92,7 +95,7 @@ def _make_command(
     row, by, rights = store.row, call.identity.username, call.author.rights
     version = 1 if row is None else row.version + 1
     value = call.deps.secret_values.seal(data, stack, SETTINGS_SECRET, version)
-    # The request approves nothing that others have written.
+    # Keep the lower of the authors' permissions, because this request does not approve what others have written.
     if (pipeline := find_stack_pipeline(call.state, stack)) is not None and not has_own_input(before):
         rights = find_least(rights, pipeline.author_rights)
     if row is not None:
@@ -112,9 +115,9 @@ def _make_command(
 
 
 def plan_forgetting_secrets(call: Call, stack: str) -> dict[str, Operation]:
-    """Return the operation that removes the variables that name secrets from the settings of a deleted git stack.
+    """Return the operation that removes secret-backed variables from the settings of a deleted Git stack.
 
-    Nothing keeps these secrets from being deleted any more. Raises ApiError.
+    Nothing protects those secrets from deletion any more. Raises `ApiError`.
     """
     if not has_one_store(call) or stack in call.state.previews:
         return {}

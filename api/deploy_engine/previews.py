@@ -1,6 +1,7 @@
-"""Turns what the files of a pull request ask for into what its preview may have. Pure.
+"""Adapts a pull request's files for its preview environment. Does no I/O.
 
-The files are those of production, so their domains, published ports, certificates and network volumes are production's.
+The files are production's, so the preview must not take their domains, published ports, certificates and network
+volumes.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from consensus.queries.previews import find_settings
 from consensus.store.state import State
 
 _HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
-"""Which published port gets the preview's domain if the files have no domain: one of these before any other."""
+"""The preferred container ports for the preview's domain, if the files declare no domain."""
 
 
 def adapt_to_preview(state: State, namespace: str, wanted: Wanted) -> Wanted:
-    """Return `wanted` as the preview in `namespace` gets it; unchanged if the namespace is not that of a preview."""
+    """Return `wanted` adapted for the preview in `namespace`, or unchanged if the namespace is not a preview's."""
     preview = state.previews.get(namespace)
     if preview is None or not preview.has_namespace:
         return wanted
@@ -54,7 +55,7 @@ def adapt_to_preview(state: State, namespace: str, wanted: Wanted) -> Wanted:
 
 
 def _map_domains(apps: Mapping[str, AppSpec], main: str | None, name: str, base: str) -> dict[str, str]:
-    """Return the domain of the preview `name` for each domain of the files, except wildcards."""
+    """Map each domain in the files, except wildcards, to its counterpart in the preview `name`."""
     routes = [(app, each) for app, spec in apps.items() for each in spec.routes if not each.domain.startswith(WILDCARD)]
     served = (route.domain for app, route in routes if route.redirect is None and main in (None, app))
     home = next(served, None)
@@ -70,12 +71,12 @@ def _map_domains(apps: Mapping[str, AppSpec], main: str | None, name: str, base:
 def _adapt_app(spec: AppSpec, domains: Mapping[str, str]) -> AppSpec:
     ports = (replace(port, host_port=None, host_address=None, mode="ingress") for port in spec.ports)
     routes = [_adapt_route(route, domains) for route in spec.routes if route.domain in domains and not _upgrades(route)]
-    # Without a priority, a preview never takes the place of another app's replica.
+    # Without a priority, a preview never preempts another app's replica.
     return replace(spec, ports=list(dict.fromkeys(ports)), routes=routes, priority_class=None)
 
 
 def _upgrades(route: HttpRoute) -> bool:
-    """Return whether the route only sends clients of plain HTTP to HTTPS, which all routes of a preview do."""
+    """Return whether the route only redirects HTTP to HTTPS, which all of a preview's routes do anyway."""
     redirect = route.redirection
     return route.tls == OFF and redirect is not None and urlsplit(redirect.to).hostname == route.domain
 
@@ -89,7 +90,10 @@ def _adapt_route(route: HttpRoute, domains: Mapping[str, str]) -> HttpRoute:
 
 
 def _choose_entry(wanted: Wanted, main: str | None) -> tuple[str, int] | None:
-    """Return the app and the container port for the preview's domain. Only the app `main` need not publish its port."""
+    """Choose the app and container port that serve the preview's domain.
+
+    Only published ports qualify, unless `main` names the app to use.
+    """
     ports = [
         (name, port.container_port)
         for name, spec in wanted.apps.items()
@@ -101,7 +105,7 @@ def _choose_entry(wanted: Wanted, main: str | None) -> tuple[str, int] | None:
 
 
 def make_local(volume: Volume) -> Volume:
-    """Return an empty local volume in place of one with the data of a server or of a node."""
+    """Return an empty local volume to replace one whose data is on a file server or a node."""
     if volume.type == "ephemeral":
         return volume
     return Volume(

@@ -1,4 +1,4 @@
-"""Plans the deletion of a stack: what it has created, and what must stay although it has."""
+"""Plans the deletion of a stack: which of its objects are deleted, and which must be kept."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _MAX_NAMED = 5
 
 
 class Removal:
-    """`operations` delete the stack, by their titles; `warnings` name what stays against the request.
+    """The plan for deleting a stack.
+
+    `operations` are the API operations that delete it, by title. `warnings` name the objects that are kept despite the
+    request.
 
     Raises:
         Conflict: another app uses one of the volumes.
@@ -69,7 +72,10 @@ class Removal:
         return self._call.identity.reach(Need(Access.OPERATE, permission)).holds(self._stack)
 
     def _preview(self) -> Draft:
-        """Return the state without the stack's workloads. If the cluster refuses one, it refuses the whole batch."""
+        """Return a preview of the state after the stack's workloads are deleted.
+
+        Rejections are ignored here, because the cluster would then reject the whole batch anyway.
+        """
         draft = Draft(self._state, index=0, time_s=self._call.now_s, command_id=CommandId("removal", 1))
         pipeline = find_stack_pipeline(self._state, self._stack)
         commands: list[AnyCommand] = [] if pipeline is None else [DeletePipeline(pipeline.name)]
@@ -82,13 +88,16 @@ class Removal:
         return sorted(mounted.intersection(self._state.volumes).difference(self._volumes))
 
     def _plan_services(self) -> None:
-        """Most services go with their last app, but not those that a user has created."""
+        """Plan the deletion of a clone's leftover services.
+
+        Most services are deleted with their last app, but user-created ones are not.
+        """
         after = self._after.state
         copied = list_copied(after, "services", self._stack) if self._may("services:delete") else []
         self._delete("/services", (key for key in copied if not after.apps_by_service.get(key)))
 
     def _plan_images(self) -> None:
-        """Remove the names of a clone's images. The cluster then deletes those that nothing uses."""
+        """Plan the removal of a clone's image names. The cluster then deletes the images that nothing uses."""
         folders = {self._state.volumes[key].image for key in list_keys(self._state, "volumes", self._stack)}
         for key in list_copied(self._state, "cluster_images", self._stack) if self._may("apps:create") else ():
             row = self._state.cluster_images[key]
@@ -99,7 +108,7 @@ class Removal:
     def _plan_data(self) -> None:
         needed_by = next(self._list_remaining_data(), "")
         for table, (noun, path, permission) in _DATA.items():
-            # The stack's files go in any case.
+            # The secret with the stack's files is deleted in any case.
             own = [key for key in list_property(self._state, table, self._stack) if short(key) != STACK_LABEL]
             mounted = {mount.name for spec in self._specs for mount in data_uses.list_data_mounts(spec, table)}
             self._warn(noun, sorted(mounted.difference(own)), "external, or not known to be created by a deploy")
@@ -115,9 +124,9 @@ class Removal:
                         self._delete(path, [key])
 
     def _list_remaining_data(self) -> Iterator[str]:
-        """Yield the data that outlives the stack. Any secret may be its password or key.
+        """Yield descriptions of the data that outlives the stack, for which any secret may be the password or key.
 
-        Stack backups do not count: they have the secrets themselves.
+        Stack backups do not count, because they contain the secrets themselves.
         """
         state, deleted = self._state, set(self._volumes)
         own = {*list_property(state, "volumes", self._stack), *self._list_external_volumes()}

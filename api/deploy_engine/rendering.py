@@ -1,4 +1,7 @@
-"""Prepares the inputs of a render that depend on the cluster, and adapts its result to the cluster."""
+"""Connects the pure stack renderer to the cluster: gathers its inputs, and adapts its result.
+
+Rendering combines the objects from a stack's files with the stack's settings into the desired specs.
+"""
 
 from __future__ import annotations
 
@@ -52,12 +55,15 @@ _SEARCH = (Need(Access.OPERATE, "secrets:create"), Need(Access.OPERATE, "secrets
 
 
 class Provenance(Struct, frozen=True, kw_only=True):
-    """How the objects of a deploy of files came about.
+    """The origin of the objects in a deploy of files.
 
     Attributes:
-        source: the fields of the source to store, apart from its specs. None if the files have the present variables.
-        referenced: the secret variables that have reached the files as references, and so are not searched for.
-        previous: the stack's rendering before the deploy. Services that the deploy spares are carried over from it.
+        source: the source record to store, without its specs. None if the files were interpolated with the current
+            variables.
+        referenced: the secret variables that reached the files as references, so that their values need not be searched
+            for.
+        previous: the stack's rendering before the deploy. Services that the deploy leaves alone are carried over from
+            it.
     """
 
     source: StoredSource | None = None
@@ -66,7 +72,10 @@ class Provenance(Struct, frozen=True, kw_only=True):
 
 
 def may_search(call: Call, namespace: str) -> bool:
-    """Return whether the request may look for secret values in its texts. A match would reveal a guessed value."""
+    """Return whether the request may have its texts searched for secret values.
+
+    This needs permissions, because a match would confirm a guessed value.
+    """
     return all(call.identity.reach(need).holds(namespace) for need in _SEARCH)
 
 
@@ -80,9 +89,9 @@ async def render_files(
     labels: Mapping[str, str] | None,
     prune: bool,
 ) -> Wanted:
-    """Render the objects that a request's files describe, with the stack's settings. Raises ApiError.
+    """Render the objects from a request's files together with the stack's settings. Raises `ApiError`.
 
-    `labels`: as in `Source`. The result of a whole stack has a `rendering`.
+    `labels` is as in `Source`. For a whole stack, the result includes a `rendering` to store.
     """
     state, has_settings = call.state, call.state.feature_level >= STACK_SETTINGS
     stored = (wanted.settings or load_settings(call, namespace)) if has_settings else StackSettings()
@@ -134,7 +143,10 @@ def _is_preview(state: State, namespace: str) -> bool:
 async def _hide_values(
     call: Call, namespace: str, wanted: Wanted, variables: Variables, provenance: Provenance, settings: StackSettings
 ) -> tuple[Wanted, dict[str, str], dict[str, str]]:
-    """Replace the secret values that have arrived in plain text. Also return all values, and those found."""
+    """Replace secret values that arrived as plain text with references.
+
+    Return the new objects, all secret values, and the values that were found in plain text.
+    """
     if not (values := name_references(variables)):
         return wanted, {}, {}
     if references := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
@@ -151,7 +163,7 @@ async def _hide_values(
     if not may_search(call, namespace):
         revealed = provenance.source.revealed if provenance.source else {}
         lacked = next(need.permission for need in _SEARCH if not call.identity.reach(need).holds(namespace))
-        # Stack variables are for every deploy. Other secret values, such as a template's, need the permission.
+        # Every deploy may use stack variables. Other secret values, such as a template's, require the permission.
         used = {*(PREFIX + each.variable for each in references), *(PREFIX + name for name in revealed)}
         if others := sorted(used.intersection(values).difference(name_references(settings.secret_variables))):
             names = ", ".join(name.removeprefix(PREFIX) for name in others)
@@ -189,7 +201,7 @@ def _select_carried(state: State, stack: str, source: StoredSource, wanted: Want
 
 
 def _omit(rendered: Rendered, names: Collection[str]) -> Wanted:
-    """Return the rendered objects without some services, and without the generated secrets that only these use."""
+    """Return the rendered objects without the named services, or the generated secrets that only they use."""
     if not names:
         return rendered.objects
     objects = rendered.objects.select(rendered.objects.specs.keys() - names)
@@ -199,7 +211,7 @@ def _omit(rendered: Rendered, names: Collection[str]) -> Wanted:
 
 
 async def complete_render(call: Call, namespace: str, wanted: Wanted) -> Wanted:
-    """Isolate the rendered objects of a preview or clone, and provide for added databases. Raises ApiError."""
+    """Apply preview and clone isolation to the rendered objects, and complete add-on databases. Raises `ApiError`."""
     state = call.state
 
     def complete() -> Wanted:
@@ -215,8 +227,8 @@ async def complete_render(call: Call, namespace: str, wanted: Wanted) -> Wanted:
 def choose_hidden(state: State, settings: StackSettings, objects: Wanted) -> StackSettings:
     """Return the `settings` to store with a deploy of the rendered `objects`.
 
-    Nodes of version 0.7.0 need the record of hidden values to remove a setting. Later, the last record stays as it is,
-    because it belongs to the deploys from before the upgrade.
+    To remove a setting, nodes of version 0.7.0 need the record of the file values that it overrides (`hidden`). After
+    the upgrade, the last such record is left unchanged, because it belongs to the earlier deploys.
     """
     if state.feature_level >= STORED_SOURCES or objects.settings is None:
         return settings
@@ -228,7 +240,7 @@ def choose_hidden(state: State, settings: StackSettings, objects: Wanted) -> Sta
 
 
 def describe_render(source: StoredSource, rendered: Rendered, objects: Wanted, previous: Rendering) -> Rendering:
-    """Return the record of a deploy of `objects`. The other rendered services keep their entries in `previous`."""
+    """Build the `Rendering` to store for a deploy of `objects`. Other services keep their entries from `previous`."""
     others = rendered.objects.specs.keys() - objects.specs.keys()
     earlier = (each for each in previous.unapplied if each.kind in ("update", "setting"))
     unapplied = {
@@ -246,7 +258,7 @@ def describe_render(source: StoredSource, rendered: Rendered, objects: Wanted, p
 
 
 def record_digests(wanted: Wanted) -> Wanted:
-    """Return `wanted` with the digests that its services have got in its `rendering`, too."""
+    """Return `wanted` with its services' resolved image digests also recorded in its `rendering`."""
     if (rendering := wanted.rendering) is None:
         return wanted
     deployed = wanted.specs

@@ -1,4 +1,4 @@
-"""Plans the changes that bring recorded objects of a stack back. Pure."""
+"""Plans rollbacks and restores: the changes that return a stack's objects to a recorded state. Does no I/O."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ T = TypeVar("T")
 def plan_objects(
     state: State, stack: str, objects: ReplacedObjects, *, dismisses: bool = False, **options: Any
 ) -> Plan:
-    """Plan the changes that lead to `objects`, in which None means deleted. `options` are fields of `Wanted`.
+    """Plan the changes that restore `objects`, in which None means deleted. `options` are fields of `Wanted`.
 
     Raises:
         Conflict: a volume would get a second writer.
@@ -77,11 +77,15 @@ def plan_rollback(
     unsized: Collection[str] = (),
     secrets: Mapping[str, ComposeContent] = {},
 ) -> tuple[Plan, list[str]]:
-    """Return the changes that bring `replaced` back, and warnings about what they cannot undo.
+    """Return the changes that roll a stack back to `replaced`, and warnings about what they cannot undo.
 
-    One-shots that had succeeded get their old specs, and do not run again. `is_requested`: whether a person wants it.
-    Otherwise, an app does not return to a version that was down. `unsized`: the apps that keep their replica counts.
-    `secrets` get new versions.
+    One-shot services that had succeeded get their old specs back, but do not run again.
+
+    Args:
+        is_requested: whether a user requested the rollback. An automatic rollback does not return an app to a version
+            that was down.
+        unsized: the apps that keep their current replica counts.
+        secrets: the secrets that get new versions.
     """
     apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
     completed = frozenset(
@@ -125,7 +129,10 @@ def plan_rollback(
 
 
 def _record_kept_version(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:
-    """Return a rollback target in which an app's newer render is an update to undo, and no manual change."""
+    """Return the rollback target with the app's newer spec recorded as an update still to be undone.
+
+    Otherwise the spec that the app keeps would look like a manual change.
+    """
     present, earlier = find_rendering(state, stack), target.rendering
     if present is None or earlier is None or name not in present.apps.keys() & earlier.apps.keys():
         return target
@@ -143,9 +150,9 @@ def _is_unproven_migration(state: State, app: App) -> bool:
 
 
 def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedObjects:
-    """Return the target of a rollback that a person requests, which leaves services running that were started since.
+    """Adjust the target of a user-requested rollback, so that services started since then keep running.
 
-    An automatic rollback stops them again: their old version may be why they were stopped.
+    An automatic rollback stops them again, because their old version may be the reason why they were stopped.
     """
     apps = dict(replaced.apps)
     for name, replicas in replaced.stopped.items():
@@ -159,12 +166,12 @@ def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedO
 def keep_rotations(
     state: State, stack: str, replaced: ReplacedObjects, undone: StackDeploy | CurrentDeploy
 ) -> ReplacedObjects:
-    """Return a rollback target with today's versions of the secrets and configs that the `undone` deploy left alone.
+    """Adjust a rollback target to keep the current versions of secrets and configs that `undone` did not change.
 
-    The services that it did not change are not rolled back, and have these versions too.
+    The services that the `undone` deploy did not change are not rolled back, and use these versions too.
     """
     previous = [row for row in list_deploys(state, stack) if row.number < undone.number]
-    # What a superseded deploy has stored is no rotation.
+    # A version that a superseded deploy stored is not a rotation.
     earlier = _collect_versions(previous)
     if previous and previous[-1].status is StackDeployStatus.SUPERSEDED:
         replaced = _complete_rotations(replaced, earlier)
@@ -186,7 +193,10 @@ def keep_rotations(
 
 
 def _complete_rotations(replaced: ReplacedObjects, deployed: Collection[tuple[str, str, int]]) -> ReplacedObjects:
-    """Give all apps of a target that two deploys have recorded the versions that a rotation between them gave some."""
+    """Apply a secret or config rotation to all apps of a rollback target.
+
+    If the target was recorded by two deploys, a rotation between them is reflected in only some of its apps.
+    """
     mounts = _list_mounts(spec for spec in replaced.apps.values() if spec is not None)
     used = {(table, mount.name, mount.used_version) for table, mount in mounts if not mount.is_fixed}
     rotated = {(table, name): version for table, name, version in sorted(used.difference(deployed))}
@@ -207,7 +217,7 @@ def _collect_versions(deploys: Iterable[StackDeploy | CurrentDeploy]) -> set[tup
 
 
 def _list_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, DataMount]]:
-    """Yield the mounts that take new versions without a deploy, with their tables."""
+    """Yield the secret and config mounts that pick up new versions without a deploy, each with its table."""
     for spec, table in itertools.product(specs, data_uses.FIELDS):
         yield from ((table, each) for each in data_uses.list_data_mounts(spec, table) if each.on_change != "none")
 

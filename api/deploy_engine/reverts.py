@@ -1,4 +1,4 @@
-"""Warnings about the domains, guards and manual changes that a stack's deploy removes. Pure."""
+"""Warns when a stack deploy removes domains or their access guards, or reverts manual changes."""
 
 from __future__ import annotations
 

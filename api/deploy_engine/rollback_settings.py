@@ -1,6 +1,6 @@
-"""Combines the settings of a rollback's target with what a rollback keeps of today's. Pure.
+"""Computes the stack settings for a rollback: the target's settings, merged with current ones that must be kept.
 
-A rollback must not lose data or expose a site, so it keeps today's databases, volumes, domains and guards.
+A rollback must not lose data or expose a site, so it keeps the current databases, volumes, domains and access guards.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from consensus.model.stack_settings import ServiceSettings, StackSettings, Varia
 def choose_settings(
     earlier: StackSettings, today: StackSettings, source: StoredSource, *, restores_added: bool
 ) -> tuple[StackSettings, frozenset[str]]:
-    """Return the settings for a rollback to `source`, and the added services that stay as they are today.
+    """Return the settings for a rollback to `source`, and the settings-defined services that stay unchanged.
 
-    `restores_added`: whether services are also added and removed as they were then. Databases never are, but
-    then get their earlier limits and fields.
+    If `restores_added` is set, services that were added or removed through the settings since then are also reverted.
+    Databases are never added or removed, but in that case get their earlier limits and fields.
     """
     added = today.added_services
     if restores_added:
@@ -63,9 +63,9 @@ def list_volume_mounts(settings: ServiceSettings) -> list[FieldValue]:
 
 
 def _return_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
-    """Return today's settings with the routes that a service already had, redirecting or serving as they did then.
+    """Return the current settings, with each route that already existed redirecting or serving as it did before.
 
-    A wrong redirect takes a site down, and undoing it removes no domain. A route with guards stays as it is.
+    A wrong redirect takes a site down, and undoing it removes no domain. A route with access guards is left unchanged.
     """
     services = dict(today.services)
     for name in sorted({*earlier.services, *today.services}):
@@ -82,9 +82,9 @@ def _return_redirects(earlier: StackSettings, today: StackSettings, source: Stor
 
 
 def _return_domains(earlier: StackSettings, today: StackSettings, apps: set[str]) -> StackSettings:
-    """Return today's settings with the domains of services other than `apps` on the services that had them then.
+    """Return the current settings, with the domains of services outside `apps` moved back to their earlier owners.
 
-    Otherwise a rollback across a rename would take the site down. The routes keep today's guards.
+    Otherwise a rollback across a service rename would take the site down. The routes keep their current access guards.
     """
     owners = {route.key: (name, route) for name in sorted(apps) for route in earlier.get_service(name).routes}
     services = dict(today.services)
@@ -100,7 +100,7 @@ def _return_domains(earlier: StackSettings, today: StackSettings, apps: set[str]
 
 
 def list_changed_settings(old: StackSettings, new: StackSettings) -> Iterator[Unapplied]:
-    """Yield the settings in which `new` differs, without their values."""
+    """Yield the names of the settings that differ between `old` and `new`, without their values."""
     yield from (Unapplied(kind="setting", name=name) for name in _list_changed(old.all_variables, new.all_variables))
     for service in sorted({*old.services, *new.services}):
         before, after = old.get_service(service), new.get_service(service)

@@ -1,4 +1,4 @@
-"""Finds the route that serves a path, and compares the guards of routes. Pure."""
+"""Finds the route that serves a path, and compares routes' access guards (basic auth, IP allowlist, login)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ GUARDS = ("basic_auth", "allow_from", "login")
 
 
 def find_serving(routes: Mapping[RouteKey, HttpRoute], request: HttpRoute) -> HttpRoute | None:
-    """Return the one of `routes` that would get the requests of `request`."""
+    """Return the route in `routes` that would handle requests for the domain and path of `request`."""
     return next((routes[key] for key in _list_keys(request) if key in routes), None)
 
 
@@ -29,7 +29,7 @@ def _list_keys(request: HttpRoute) -> Iterator[RouteKey]:
 
 
 def list_missing_guards(route: HttpRoute, other: HttpRoute | None) -> list[str]:
-    """Return the fields of the guards that `other` has and `route` lacks."""
+    """Return the names of the access guards that `other` has and `route` lacks."""
     return [name for name in GUARDS if other is not None and getattr(other, name) and not getattr(route, name)]
 
 

@@ -1,8 +1,8 @@
-"""Refuses a plan after which a volume has two writers that nobody has declared together. Pure.
+"""Rejects a plan that would give a volume two writers that were never declared together. Does no I/O.
 
-Deploys, rollbacks and restores of all formats use this one check. It looks at the apps and jobs that stay as they are,
-for whatever reason. Those that the plan deletes or updates stop before their successors start
-(`consensus.queries.writers`).
+Deploys, rollbacks and restores of all formats use this check. It compares the planned apps and jobs with those that the
+plan leaves unchanged, for whatever reason. Apps and jobs that the plan deletes or updates are safe, because they stop
+before their successors start (`consensus.queries.writers`).
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from consensus.queries.volume_sharing import accepts_writer, map_written, recall
 from consensus.store.state import State
 
 _SETTINGS = "/etc/"
-"""Files such as /etc/localtime are often mounted without `:ro`, and hold no data."""
+"""Host paths under this prefix are ignored: files such as /etc/localtime often lack `:ro`, but hold no data."""
 _MAX_WARNINGS = 5
 
 
 class _Pair(Struct, frozen=True):
-    """`planned` will write to `volume`, and so does `staying`, which the plan leaves as it is."""
+    """Two workloads that would both write to `volume`: `planned` is in the plan, and `staying` is not."""
 
     volume: str
     planned: WorkloadSpec
@@ -47,10 +47,10 @@ class _Pair(Struct, frozen=True):
 def check_writers(
     state: State, namespace: str, changes: Sequence[Planned], project: MountPaths | None = None
 ) -> list[str]:
-    """Return warnings about the undeclared writers that `changes` may leave. `project` is `Wanted.project`.
+    """Return warnings about undeclared second writers that `changes` may leave. `project` is `Wanted.project`.
 
     Raises:
-        Conflict: a second writer would be an accident.
+        Conflict: a second writer appears to be accidental.
     """
     workloads = [each for each in changes if each.kind in ("app", "job")]
     resulting = {
@@ -71,7 +71,7 @@ def check_writers(
 
 
 def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
-    """Return the warnings for a single app. It is not refused: this is how two apps share a volume."""
+    """Return the second-writer warnings for a single app. This never rejects: it is how two apps share a volume."""
     name, namespace = short(spec.name), spec.namespace
     present = map_written(_find_present(state, namespace, name))
     return [
@@ -92,16 +92,16 @@ def _judge(
     *,
     is_successor: bool,
 ) -> list[str]:
-    """Return a warning or none. Raises Conflict.
+    """Evaluate one pair of writers: return zero or one warnings, or raise `Conflict`.
 
-    `present`: the new writer's spec before the plan. `is_successor`: whether it only replaces a deleted writer.
+    `present` is the new writer's spec before the plan. `is_successor` says whether it merely replaces a deleted writer.
     """
     new, old, is_near = short(pair.planned.name), short(pair.staying.name), pair.staying.namespace == namespace
     is_member = is_near and pair.staying.labels.get(STACK_LABEL) == namespace
     is_leftover = is_member and project is not None and old not in project
     both = f"{new} and {old}{'' if is_near else f' of namespace {pair.staying.namespace}'}"
     if pair.volume in map_written(present):
-        # Refusing would not separate them.
+        # They already share the volume, so rejecting the plan would not separate them.
         return [f"{both} both write to {pair.subject}, and {old} is not in this project"] * is_leftover
     is_same = _is_same_program(pair)
     warning = [f"{both} will both write to {pair.subject}, which corrupts the data of most databases"]
@@ -129,7 +129,10 @@ def _judge(
 
 
 def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[str]:
-    """A backup or a retained deploy may have two writers that an earlier version has let in."""
+    """Yield a warning for each volume that planned workloads from different projects both write to.
+
+    A backup or a retained deploy may contain two writers that an earlier version accepted.
+    """
     first: dict[str, WorkloadSpec] = {}
     for name, spec in sorted(resulting.items()):
         for volume in map_written(spec):
@@ -158,7 +161,7 @@ def _list_pairs(
 def _list_writers(
     state: State, namespace: str, volume: str, find_coming: Callable[[str], AppSpec]
 ) -> Iterator[WorkloadSpec]:
-    """Yield the specs that write to a volume of the namespace, or to a host path, once their rollouts have ended."""
+    """Yield the specs that will write to a namespace's volume or a host path once their rollouts have finished."""
     is_path = volume.startswith("/")
     row = None if is_path else find_row(state, "volumes", namespace, volume)
     if volume.startswith(_SETTINGS) or (row is not None and not row.is_writable_by_several):
@@ -173,7 +176,10 @@ def _list_writers(
 
 
 def _is_lasting(spec: WorkloadSpec) -> bool:
-    """Hooks and jobs without a schedule run once. A stopped app counts, because a start of its stack starts it."""
+    """Return whether a workload keeps running or recurs, unlike hooks and unscheduled jobs, which run once.
+
+    A stopped app counts, because starting its stack starts it.
+    """
     return HOOK not in spec.labels and (not isinstance(spec, JobSpec) or bool(spec.schedule))
 
 
@@ -189,7 +195,7 @@ def _find_result(state: State, namespace: str, change: Planned) -> WorkloadSpec 
 
 
 def _list_mounts(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
-    """Return the directory of the volume and the path in the container, for each writable mount."""
+    """Return (directory in the volume, path in the container) for each writable mount of the volume."""
     return {
         (f"{each.sub_path.strip('/')}/" if isinstance(each, VolumeMount) and each.sub_path else "", each.mount_path)
         for each in spec.written_mounts.get(volume, ())
@@ -215,7 +221,7 @@ def _has_outdated_mount(pair: _Pair, declared: frozenset[str] | None) -> bool:
 
 
 def _is_same_program(pair: _Pair) -> bool:
-    """Return whether the two look like one service under two names, and not like an app and its worker or proxy."""
+    """Return whether the pair looks like one service under two names, rather than an app and its worker or proxy."""
     one, two = pair.planned, pair.staying
     if isinstance(one, JobSpec) != isinstance(two, JobSpec):
         return False

@@ -1,4 +1,4 @@
-"""Finds and writes the secrets in which stacks and releases keep their own data."""
+"""Finds and writes the secrets in which stacks and Helm releases store their own data."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def find_secret(state: State, namespace: str, name: str) -> Secret | None:
 
 
 def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> RecordWrite:
-    """Return the operation that creates the secret, or changes it if there is one."""
+    """Return the operation that creates the secret, or updates it if it exists."""
     if before is None:
         return RecordWrite("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
     return RecordWrite("PUT", f"/security/secrets/{name}?namespace={namespace}", content)

@@ -1,4 +1,4 @@
-"""The request that changes the settings of a stack, and the settings that result from it. Pure."""
+"""The API request that changes a stack's settings, and the function that applies it to the stored settings."""
 
 from __future__ import annotations
 
@@ -31,14 +31,15 @@ _DATABASE = re.compile(r"[a-z]([a-z0-9-]{0,38}[a-z0-9])?")
 
 
 class VariableChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The new value of a variable. A string is short for `value`.
+    """The new value of a variable. A plain string is shorthand for `value`.
 
     Attributes:
-        secret: whether to store it as a secret, which no response shows. By default, a secret variable stays secret.
-        expand: whether each deploy fills ``${NAME}`` in the value with a stack variable, or with a variable of an added
-            database. ``$$`` is then a dollar sign.
-        override_database: whether the clients of an added database get this stack variable instead of its URL. By
-            default, that stays as it is.
+        secret: whether to store the value as a secret, which no response shows. By default, a secret variable stays
+            secret.
+        expand: whether each deploy replaces ``${NAME}`` in the value with a stack variable, or with a variable of an
+            added database. ``$$`` then stands for a dollar sign.
+        override_database: whether an added database's clients get this stack variable instead of the database's URL. By
+            default, the current choice is kept.
     """
 
     value: str
@@ -51,14 +52,17 @@ VariableChanges = dict[str, str | VariableChange | None]
 
 
 class DatabaseChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A database with a generated password and a volume. If it exists, omitted fields stay as they are.
+    """A database to add to a stack, with a generated password and a volume.
+
+    If the database exists, omitted fields keep their values.
 
     Attributes:
-        services: get the connection URL, as do their migrations, and start after the database. Null, the default,
-            means all but database servers, including later ones.
-        variable: for the URL; by default ``DATABASE_URL``, or ``REDIS_URL`` for Redis.
-        image: by default the cluster setting ``databases.ENGINE_image``.
-        applies_password: makes an older server take the password in its secret at each start. That restarts it.
+        services: the services that get the connection URL and start after the database. Their migrations get the URL
+            too. Null, the default, means all services except database servers, including services added later.
+        variable: the environment variable for the URL. Defaults to ``DATABASE_URL``, or ``REDIS_URL`` for Redis.
+        image: defaults to the cluster setting ``databases.ENGINE_image``.
+        applies_password: makes an older server set its password from its secret at each start. This restarts the
+            server.
     """
 
     engine: Engine
@@ -79,20 +83,21 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Changes to the settings of one service. Null removes a setting, so that the value in the files applies again.
 
     Attributes:
-        variables: environment variables of its containers.
-        routes: each replaces the route with the same domain and path, but keeps the guards in the files, and those
-            that were saved with it for another service.
-        remove_routes: as ``DOMAIN/PATH``, or as ``DOMAIN`` for all its paths.
+        variables: environment variables for the service's containers.
+        routes: each route replaces the one with the same domain and path. It keeps the access guards from the files,
+            and those that were saved with the route for another service.
+        remove_routes: routes to remove, as ``DOMAIN/PATH``, or as ``DOMAIN`` for all of a domain's paths.
         resources: `cpu`, `memory`, `cpu_limit` and `memory_limit`, as in an app.
-        patch: a merge patch on any fields of its spec. Maps merge by entry, and so do mounts, ports, routes,
-            dependencies and sidecars; other fields are replaced. Here, null removes the value that the files have.
-        edit: in place of `patch`, saves the difference of two specs.
+        patch: a merge patch for any fields of the service's spec. Maps, mounts, ports, routes, dependencies and
+            sidecars are merged by entry; other fields are replaced. Here, null removes the value that the files set.
+        edit: an alternative to `patch` that saves the difference between two specs.
         unset: the settings to remove, such as ``health_check``, ``volumes`` or ``volumes./app/uploads``.
-        extends: adds the service as a worker with the image, variables and databases of this one. With a `schedule` in
-            `patch`, it is a cron job.
-        spec: adds the service to the stack, or replaces an added one. Null deletes any added service, and keeps its
+        extends: the name of another service. Adds this service as a worker with that service's image, variables and
+            databases. With a `schedule` in `patch`, it becomes a cron job.
+        spec: adds the service to the stack, or replaces an added service. Null deletes an added service, but keeps its
             volumes.
-        database: adds the service as a database, in place of `spec`. Adding a deleted one again finds its data.
+        database: an alternative to `spec` that adds the service as a database. A deleted database that is added again
+            gets its old data back.
     """
 
     __schema_name__ = "api.deploy_engine.settings_patch.ServiceChange"
@@ -114,7 +119,7 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return bool(self.patch or self.extends)
 
     def list_paths(self) -> Iterator[Path]:
-        """Yield the fields of the spec that the change names, apart from those that it unsets."""
+        """Yield the paths of the spec fields that the change sets, excluding those that it unsets."""
         for key in self.variables:
             yield from (("env", key), ("secrets", name_variable_mount(key)), ("configs", name_variable_mount(key)))
         yield from (("routes", identify_route(route)) for route in self.routes)
@@ -127,14 +132,15 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Changes to the settings of a stack. Settings that it does not name stay.
+    """Changes to the settings of a stack. Settings that are not mentioned stay unchanged.
 
     Attributes:
-        variables: fill ``${NAME}`` in the stack's files, and stand in for ``.env``. Null removes one.
-        services: by name.
-        build: for a project without a compose file. It takes effect with the next build.
+        variables: values for ``${NAME}`` in the stack's files, which also take the place of ``.env``. Null removes a
+            variable.
+        services: the changes for each service, by name.
+        build: the build settings of a project without a compose file. They take effect with the next build.
         dry_run: whether to return the changes without making them.
-        timeout: as for a deploy.
+        timeout: the same as for a deploy.
     """
 
     variables: VariableChanges = {}
@@ -145,7 +151,7 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     @property
     def needs_deploy(self) -> bool:
-        """Whether the change concerns running services, and not only the next build."""
+        """Whether the change affects running services, and not only the next build."""
         return bool(self.variables) or any(each != ServiceChange() for each in self.services.values())
 
     @property
@@ -245,7 +251,8 @@ def patch_settings(settings: StackSettings, body: StackSettingsChange) -> StackS
     unreadable = {field: error for field, error in settings.unreadable.items() if field not in changed}
     build = body.build.apply_to(settings.build)
     result = replace(settings, variables=variables, services=services, unreadable=unreadable, build=build)
-    # A later variable of the same name must not reach builds unnoticed.
+    # Drop the build secrets whose variables are gone, so that a later variable with the same name does not reach builds
+    # unnoticed.
     gone = settings.build_secrets.keys() - result.build_secrets.keys() - body.build.secrets.keys()
     return replace(result, build=BuildChange(secrets=dict.fromkeys(gone, False)).apply_to(build)).compact()
 
@@ -276,7 +283,7 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
 
 
 def _convert_database(change: DatabaseChange) -> AddedDatabase:
-    """`complete_databases` has filled in the defaults."""
+    """Convert a database change to its stored form. `complete_databases` must have filled in the defaults."""
     assert change.variable is not None
     assert change.services is not UNSET
     return AddedDatabase(engine=change.engine, variable=change.variable, services=change.services)
@@ -285,7 +292,7 @@ def _convert_database(change: DatabaseChange) -> AddedDatabase:
 def _patch_variables(
     variables: Mapping[str, Variable], changes: VariableChanges, shared: Collection[str] = ()
 ) -> dict[str, Variable]:
-    """`shared`: the names in the stack's `variables_secret`."""
+    """Return `variables` with `changes` applied. `shared` are the names in the stack's `variables_secret`."""
     result = dict(variables)
     for name, given in changes.items():
         if given is None:
@@ -305,7 +312,7 @@ def _patch_variables(
 
 
 def describe_changes(body: StackSettingsChange) -> Iterator[str]:
-    """Yield the changed settings for the stack's history, without values."""
+    """Yield descriptions of the changed settings, without their values, for the stack's history."""
     yield from (f"variable {name}" for name in body.variables)
     yield from ("build secrets" if name == "secrets" else name for name in body.build.list_fields())
     for service, change in body.services.items():

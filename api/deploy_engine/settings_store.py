@@ -1,8 +1,8 @@
-"""Reads and writes the settings of a stack, which are the one store of its variables.
+"""Reads and writes a stack's settings, which are stored in a secret and are the single source of its variables.
 
-The fields `variables`, `secret_variables` and `variables_secret` of a git stack's pipeline are a view: every write of
-the settings updates them, and writing them changes the settings (`pipeline_variables`). Settings in the format of
-0.7.0, which is still written below feature level 8, are completed from these fields when they are read.
+The fields `variables`, `secret_variables` and `variables_secret` of a Git stack's pipeline are a view of the settings:
+every settings write updates them, and writing them changes the settings (`pipeline_variables`). Settings in the 0.7.0
+format, which is still written below feature level 8, are completed from these fields when they are read.
 """
 
 from __future__ import annotations
@@ -59,17 +59,17 @@ def get_git_variables(config: PipelineStack) -> GitVariables:
 
 
 def find_settings_home(state: State, stack: str) -> str:
-    """Return the namespace with the stack's settings and the secrets that they name. A preview has none of its own."""
+    """Return the namespace that holds the stack's settings and their secrets. A preview uses its production stack's."""
     preview = state.previews.get(stack)
     return preview.stack if preview is not None and preview.has_namespace else stack
 
 
 class SettingsStore:
-    """The stored versions of one stack's settings, without the values of the secrets that they name.
+    """The stored versions of one stack's settings, without the values of the secrets that they refer to.
 
     Raises:
-        SecretUnavailable: this node cannot decrypt them.
-        Conflict: the secret has something else.
+        SecretUnavailable: this node cannot decrypt the settings.
+        Conflict: the settings secret contains something else.
     """
 
     def __init__(self, state: State, open_secret: OpenSecret, stack: str) -> None:
@@ -105,7 +105,7 @@ class SettingsStore:
         return self._complete(self._stored, is_newest=True)
 
     def read(self, version: int) -> StackSettings:
-        """Return the settings of a deploy that names `version`, which is 0 if none were stored yet."""
+        """Return the settings at `version`. Version 0 is for a deploy made before any settings were stored."""
         first = self._stored.first_git_variables
         stored = self._open(version) if version else StackSettings(first_git_variables=first)
         if not version:
@@ -115,11 +115,11 @@ class SettingsStore:
         return self._complete(stored, is_newest=is_last and self._state.feature_level >= ONE_VARIABLE_STORE)
 
     def read_saved(self, data: bytes | None) -> StackSettings:
-        """Return the settings of a recovery point; `data` is None if it has none."""
+        """Decode the settings saved in a backup. `data` is None if the backup has none."""
         return self._complete(StackSettings() if data is None else self._decode(data), is_newest=False)
 
     def encode(self, settings: StackSettings) -> bytes:
-        """Return the next version, in the format of the cluster's feature level."""
+        """Encode `settings` as the next version, in the format for the cluster's feature level."""
         settings = replace(settings, first_git_variables=self._stored.first_git_variables)
         if self._state.feature_level >= ONE_VARIABLE_STORE:
             return encode_settings(replace(settings, has_all_variables=True, git_import=self._import))
@@ -127,7 +127,9 @@ class SettingsStore:
         return encode_settings(replace(settings, variables=variables, variables_secret=None))
 
     def encode_change(self, settings: StackSettings) -> bytes | None:
-        """Return what `encode` does; None if the store has these settings. Raises InvalidRequest."""
+        """Encode `settings` like `encode`, or return None if they are unchanged. Raises `InvalidRequest` if too
+        large.
+        """
         data = self.encode(settings)
         if self._state.feature_level >= ONE_VARIABLE_STORE:
             present = self.encode(self.read_newest())
@@ -157,7 +159,7 @@ def translate_unavailable() -> Iterator[None]:
 
 
 def open_store(call: Call, stack: str) -> SettingsStore:
-    """Raises ApiError."""
+    """Open the stack's settings store. Raises `ApiError` if the settings cannot be read."""
     with translate_unavailable():
         return SettingsStore(call.state, call.deps.secret_values.open, stack)
 
@@ -171,13 +173,13 @@ def load_deployed(call: Call, stack: str, version: int = 0) -> StackSettings:
 
 
 def load_first(call: Call, stack: str) -> StackSettings:
-    """Return the settings of a deploy from before the first stored version. Raises ApiError."""
+    """Return the settings of a deploy made before any settings were stored. Raises `ApiError`."""
     with translate_unavailable():
         return resolve_variables(call.state, call.deps.secret_values.open, stack, open_store(call, stack).read(0))
 
 
 def load_version(call: Call, stack: str, version: int) -> StackSettings | None:
-    """Return the settings of a deploy that names `version`; None if they are no longer stored. Raises ApiError."""
+    """Return the settings at `version`, or None if that version is no longer stored. Raises `ApiError`."""
     if not version:
         return load_first(call, stack)
     row = find_secret(call.state, stack, SETTINGS_SECRET)
@@ -185,16 +187,16 @@ def load_version(call: Call, stack: str, version: int) -> StackSettings | None:
 
 
 def load_settings(call: Call, stack: str) -> StackSettings:
-    """Return the settings that the next deploy gets. Raises ApiError."""
+    """Return the settings that the next deploy will use. Raises `ApiError`."""
     if call.state.feature_level < SECRET_REFERENCES:
-        # Only runs have variables, and they fill in the values.
+        # At this feature level, only pipeline runs have variables, and they fill in the values themselves.
         return StackSettings()
     with translate_unavailable():
         return read_settings(call.state, call.deps.secret_values.open, stack)
 
 
 def read_settings(state: State, open_secret: OpenSecret, stack: str) -> StackSettings:
-    """Return the settings of a stack or preview, with the values of secrets. Raises SecretUnavailable and Conflict."""
+    """Return the settings of a stack or preview, including secret values. Raises `SecretUnavailable` or `Conflict`."""
     home, config = find_settings_home(state, stack), find_git_config(state, stack)
     has_store = state.feature_level >= STACK_SETTINGS
     settings = SettingsStore(state, open_secret, home).read_newest() if has_store else StackSettings()
@@ -207,13 +209,16 @@ def read_settings(state: State, open_secret: OpenSecret, stack: str) -> StackSet
 
 
 def apply_git_variables(settings: StackSettings, old: GitVariables, new: GitVariables) -> StackSettings:
-    """Return `settings` after a change of the pipeline's fields. Variables that these do not show stay."""
+    """Return `settings` after the pipeline's variable fields changed from `old` to `new`.
+
+    Variables that these fields do not show are kept.
+    """
     removed = {*old.variables, *old.secret_variables}
     variables = {name: each for name, each in settings.variables.items() if name not in removed}
     variables |= {name: Variable(text) for name, text in new.variables.items()}
     variables |= {name: Variable("", is_secret=True, secret=secret) for name, secret in new.secret_variables.items()}
     for name in variables.keys() & settings.variables.keys():
-        # The pipeline's fields do not show these.
+        # Keep the flags, which the pipeline's fields do not show.
         before, after = settings.variables[name], variables[name]
         expands = before.expands and before.value == after.value and not after.is_secret
         variables[name] = replace(after, expands=expands, overrides_database=before.overrides_database)
@@ -223,9 +228,10 @@ def apply_git_variables(settings: StackSettings, old: GitVariables, new: GitVari
 
 
 def _select_for_preview(production: StackSettings) -> StackSettings:
-    """A preview runs unreviewed code, so it gets none of production's variables, and no secret for a login.
+    """Return the subset of production's settings that a preview gets.
 
-    `adapt_to_preview` then replaces the domains and the volumes.
+    A preview runs unreviewed code, so it gets none of production's variables and no login secrets. `adapt_to_preview`
+    later replaces the domains and volumes.
     """
     services = {
         name: ServiceSettings(
@@ -243,7 +249,7 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
 
 
 def _select_field(entry: FieldValue) -> FieldValue | None:
-    """Leave out variables, secrets and config files, also in sidecars."""
+    """Return a patch entry without variables, secrets and config files, also in sidecars, or None to drop it."""
     path, value = entry.path, entry.value
     if path[0] in SIDE_FIELDS and len(path) == 2 and value is not None:
         return replace(entry, value={key: each for key, each in value.items() if key not in _PRIVATE_FIELDS})
@@ -252,16 +258,19 @@ def _select_field(entry: FieldValue) -> FieldValue | None:
 
 
 def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
-    """A database gets a new password, because the preview's namespace has none."""
+    """Return the spec of a settings-defined service for a preview, without production's variables and secrets.
+
+    A database gets a new password, because the preview's namespace has none.
+    """
     if database is None:
         return replace(spec, env={}, secrets=[], configs=[])
     return make_spec(spec.name, database.engine, spec.image)
 
 
 def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
-    """Limit the request to the permissions of the settings' author. Git variables have their pipeline's limits.
+    """Restrict the request to the permissions of the settings' author. Git variables use their pipeline's limits.
 
-    Raises Conflict if the variables of `variables_secret` are unknown, because they would become empty.
+    Raises `Conflict` if the variables in `variables_secret` cannot be read, because they would otherwise become empty.
     """
     state, home = call.state, find_settings_home(call.state, stack)
     if error := settings.unreadable.get("variables_secret"):
@@ -274,7 +283,7 @@ def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: i
 
 
 def has_own_input(settings: StackSettings) -> bool:
-    """Return whether the settings have more than a pipeline shows."""
+    """Return whether the settings contain anything beyond the variables that a pipeline shows."""
     has_secret = any(each.is_secret and not each.secret for each in settings.variables.values())
     return bool(settings.services or settings.build.digest) or has_secret
 
@@ -282,13 +291,13 @@ def has_own_input(settings: StackSettings) -> bool:
 def plan_settings(
     call: Call, stack: str, settings: StackSettings, rights: AuthorRights | None = None
 ) -> dict[str, Operation]:
-    """Return the operations that store `settings`, by their titles; none if they are stored. Raises ApiError.
+    """Return the operations that store `settings`, by title, or none if nothing changed. Raises `ApiError`.
 
-    `rights`: see `RecordWrite`.
+    For `rights`, see `RecordWrite`.
     """
     store, operations = open_store(call, stack), {}
     if call.identity.run is not None:
-        # A run never writes variables, although they may have changed since it has read them.
+        # A pipeline run never writes variables, because they may have changed since it read them.
         newest = store.read_newest()
         settings = replace(settings, variables=newest.variables, variables_secret=newest.variables_secret)
     if (data := store.encode_change(settings)) is not None:
@@ -306,7 +315,10 @@ def plan_version(store: SettingsStore, stack: str, data: bytes) -> RecordWrite:
 def show_variables(
     state: State, stack: str, config: PipelineStack, settings: StackSettings, coming: Collection[str] = ()
 ) -> PipelineStack:
-    """Return `config` with the variables of `settings`. It can name only secrets that exist, or that are `coming`."""
+    """Return the pipeline `config` with the variables of `settings`.
+
+    References to secrets are included only if the secret exists or is about to be created (`coming`).
+    """
 
     def exists(name: str | None) -> bool:
         return name is not None and (name in coming or find_secret(state, stack, name) is not None)
@@ -318,7 +330,7 @@ def show_variables(
 
 
 def plan_view(state: State, stack: str, settings: StackSettings, coming: Collection[str] = ()) -> dict[str, Operation]:
-    """Return the operation that shows the variables of `settings` in the stack's pipeline, by its title."""
+    """Return the operation, by title, that updates the stack's pipeline to show the variables of `settings`."""
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or (config := pipeline.spec.stack_config) is None or pipeline.preview_of is not None:
         return {}

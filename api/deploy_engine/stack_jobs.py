@@ -1,4 +1,4 @@
-"""What stopping and starting a stack does with its scheduled jobs. Pure."""
+"""Plans the suspension and resumption of a stack's scheduled jobs when the stack is stopped or started."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.store.state import State
 
 
 def plan_job_stops(state: State, stack: str) -> Iterator[Planned]:
-    """Suspend the schedules, and stop the runs in progress, which would lose the services that they use."""
+    """Plan to suspend the schedules, and to stop the runs in progress, which would lose the services they use."""
     for job in list_stack_jobs(state, stack):
         if job.spec.schedule is None:
             continue
@@ -23,7 +23,7 @@ def plan_job_stops(state: State, stack: str) -> Iterator[Planned]:
 
 
 def plan_job_starts(state: State, stack: str) -> Iterator[Planned]:
-    """Resume the schedules, except those that the stack's files suspend."""
+    """Plan to resume the schedules, except those that the stack's files suspend."""
     for job in list_stack_jobs(state, stack):
         if job.spec.schedule is not None:
             operations = (_make_operation(stack, job.name, "resume"),) if job.is_paused else ()

@@ -1,7 +1,7 @@
-"""What a deploy leaves for its last stage, so that the old services serve until the new ones are healthy. Pure.
+"""Splits a deploy into two stages, so that the old services keep serving until the new ones are healthy.
 
-The first stage creates and updates. The last one deletes what is no longer wanted, and moves domains and ports between
-apps. The leader starts it for an atomic deploy, and otherwise the client.
+The first stage creates and updates objects. The last stage deletes what is no longer desired, and moves domains and
+ports between apps. The leader starts the last stage of an atomic deploy; otherwise the client does.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ Stage = Literal["first", "last"]
 
 
 class Plan(Struct, frozen=True):
-    """The changes that lead from `state` to `wanted`. `replan` blocks, and returns those for other wanted objects."""
+    """A deploy plan: the changes that lead from `state` to `wanted`.
+
+    `replan` is a blocking function that returns the changes for a different desired state.
+    """
 
     state: State
     stack: str
@@ -38,7 +41,7 @@ class Plan(Struct, frozen=True):
 
 
 class FirstStage(Struct, frozen=True):
-    """`deferred`: the changes of the whole plan that `wanted` leaves out, wholly or in part."""
+    """The first stage of a deploy. `deferred` are the plan's changes that `wanted` omits, wholly or in part."""
 
     wanted: Wanted
     deferred: list[Planned]
@@ -46,7 +49,7 @@ class FirstStage(Struct, frozen=True):
 
 
 def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]) -> FirstStage | None:
-    """Return the first stage of the plan for `wanted`; None if nothing can wait."""
+    """Return the first stage of the plan for `wanted`, or None if there is nothing to defer."""
     home = map_namespaces(state, "apps")
     keys = {
         each.name: find_key(home, namespace, each.name) for each in planned if each.kind == "app" and each.operation
@@ -56,14 +59,14 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
         return None
     present = {name: as_written(state, spec) for name, spec in stored.items()}
     changing = {name: spec for name, spec in wanted.apps.items() if name in keys}
-    # A successor of the other kind needs the name at once.
+    # An app that is replaced by a job of the same name, or vice versa, must give up the name immediately.
     names = wanted.apps.keys() | wanted.jobs.keys()
     leaving = {name for name, old in present.items() if name not in names and _may_stay(state, old, changing, present)}
     apps, held = dict(wanted.apps), Entrances.of(*(present[name] for name in leaving))
     for name, moving in list_moving(present, changing).items():
         if name not in changing:
             continue
-        # A new version may not listen at the old port any more, so only an app that is otherwise unchanged keeps it.
+        # A new version may no longer listen on the old port, so only an otherwise unchanged app keeps its endpoints.
         same = replace(changing[name], routes=present[name].routes, ports=present[name].ports)
         if is_present(state, stored[name], same, is_unsized=name in wanted.unsized):
             apps[name], held = same, held | moving
@@ -85,7 +88,10 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
 
 
 def hold_back_traffic(plan: Plan) -> FirstStage:
-    """Return the first stage of an adoption: the apps without ports and domains, so that a rollback loses no write."""
+    """Return the first stage of adopting a running Compose project: the apps without their ports and domains.
+
+    They receive no traffic yet, so that a rollback loses no writes.
+    """
     public = {name: spec for name, spec in plan.wanted.apps.items() if Entrances.of(spec)}
     apps = {**plan.wanted.apps, **{name: Entrances.of(spec).remove_from(spec) for name, spec in public.items()}}
     deferred = [each for each in plan.changes if each.kind == "app" and each.name in public]
@@ -99,7 +105,10 @@ def _list_coming_ports(spec: AppSpec) -> ComingPorts:
 
 
 def _may_stay(state: State, old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:
-    """Return whether an app can run beside its successors. Two databases on one volume would destroy it."""
+    """Return whether an old app can run alongside its successors.
+
+    It cannot if they conflict over ports, devices or a volume: two databases on one volume would destroy it.
+    """
     for name, new in changing.items():
         had = present.get(name)
         if old.bound_ports & new.bound_ports or (old.devices and new.devices and not (had and had.devices)):

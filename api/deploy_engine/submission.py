@@ -1,6 +1,6 @@
-"""Commits the first changes of a stack's deploy together with its checkpoint and its row.
+"""Submits a stack deploy: commits its first changes together with its checkpoint and its deploy record.
 
-The leader does the rest: `hivemind.orchestrator.stack_deploys`.
+The leader does the rest: see `hivemind.orchestrator.stack_deploys`.
 """
 
 from __future__ import annotations
@@ -59,15 +59,16 @@ MOST_PLANS = 5
 
 
 class Submission(Struct, frozen=True, kw_only=True):
-    """How a stack is deployed.
+    """The options for submitting a stack deploy.
 
     Attributes:
-        content: what the request wants, by which a last stage is matched with its first.
-        is_recorded: whether the change is a deploy of its own, and not a step such as a chart's hook.
-        is_chart: whether a run deploys the objects of a chart. That is atomic, but has no stages and cannot be queued,
-            because the hooks after it expect the final objects.
-        adoption: the compose project that the deploy takes over. It is queued until the data is copied.
-        follows: if the wanted objects derive from the running ones, the number of the newest deploy at that time.
+        content: the request's content, which is used to match a last stage with its first stage.
+        is_recorded: whether the change is a deploy in its own right, rather than a step such as a Helm hook.
+        is_chart: whether a pipeline run deploys a Helm chart's objects. Such a deploy is atomic, but has no stages and
+            cannot be queued, because the hooks that follow it expect the final objects.
+        adoption: the running Compose project that the deploy takes over. The deploy is queued until the data is copied.
+        follows: if the desired objects were derived from the running ones, the number of the newest deploy at that
+            time.
     """
 
     atomic: bool = False
@@ -89,7 +90,7 @@ class Submission(Struct, frozen=True, kw_only=True):
         return self.atomic or self.stage == "first"
 
     def check(self, state: State) -> None:
-        """Raises InvalidRequest, and Conflict while a node is too old for an atomic deploy."""
+        """Validate the options. Raises `InvalidRequest`, or `Conflict` if a node is too old for an atomic deploy."""
         if self.atomic and self.stage is not None:
             raise InvalidRequest("stage: expected none with `atomic`, for which the cluster applies the stages")
         if self.atomic and state.feature_level < STACK_DEPLOYS:
@@ -100,7 +101,7 @@ UNRECORDED, CHART = Submission(is_recorded=False), Submission(is_chart=True)
 
 
 async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of `attempt`. Repeat it if it is refused after a concurrent change in the stack."""
+    """Return the result of `attempt`, retrying if it is rejected after a concurrent change to the stack."""
     for _ in range(MOST_PLANS):
         seen, warnings = _observe_changes(call.state, stack), list(call.image_warnings)
         try:
@@ -117,7 +118,10 @@ async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]
 
 
 def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, set[str], list[object]]:
-    """Return the newest deploy, the namespace's rollouts, which the leader also begins, and its objects' keys."""
+    """Return a value that changes whenever the stack does: its newest deploy, its rollouts and its objects' keys.
+
+    Rollouts are included because the leader also starts them without a deploy.
+    """
     apps = (state.apps[name] for name in state.changing_apps)
     rollouts = {app.rollout for app in apps if app.rollout and app.spec.namespace == stack}
     keys: list[object] = [state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _OBJECT_TABLES]
@@ -125,7 +129,7 @@ def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, set[
 
 
 def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed | None:
-    """Return the deploy that an earlier attempt of the request's run has submitted, so that no migration repeats."""
+    """Return the deploy that an earlier attempt of this pipeline run submitted, so that no migration runs twice."""
     run = call.identity.run
     rows = list_deploys(call.state, stack) if run is not None and submission.atomic else ()
     row = next((each for each in rows if run and each.source.run_id == run.id and each.mode == "atomic"), None)
@@ -139,7 +143,10 @@ def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed 
 
 
 def must_queue(plan: Plan, submission: Submission) -> bool:
-    """Return whether the deploy waits for earlier ones. A user's own rollout makes the cluster refuse it instead."""
+    """Return whether the deploy must be queued behind earlier operations.
+
+    If a user's own rollout is in the way, the cluster rejects the deploy instead.
+    """
     if _can_queue(plan, submission) and awaits_restore(plan):
         return True
     blockers = (
@@ -151,7 +158,10 @@ def must_queue(plan: Plan, submission: Submission) -> bool:
 
 
 def _can_queue(plan: Plan, submission: Submission) -> bool:
-    """The client of a staged deploy, and the hooks of a chart, expect its objects to exist when it is submitted."""
+    """Return whether the deploy may be queued.
+
+    Staged deploys and Helm charts may not be, because their client or hooks expect the objects to exist on submission.
+    """
     is_whole = submission.is_recorded and submission.stage is None and not submission.is_chart
     return is_whole and plan.state.feature_level >= STACK_DEPLOYS
 
@@ -162,7 +172,7 @@ def awaits_restore(plan: Plan) -> bool:
 
 
 def is_migrating(plan: Plan) -> bool:
-    """Return whether a migration runs, for which even an immediate deploy or rollback is queued."""
+    """Return whether a migration is running, in which case even an immediate deploy or rollback is queued."""
     return any(each.activity is Activity.MIGRATION for each in list_conflicts(plan.state, Step.DEPLOY, plan.stack))
 
 
@@ -175,16 +185,17 @@ def _find_blockers(plan: Plan) -> Blockers:
 async def plan_first_changes(
     call: Call, plan: Plan, *, has_stages: bool = True
 ) -> tuple[list[Planned], FirstStage | None]:
-    """Admit the whole plan. Return the changes to make now, and the first stage if they are only that."""
+    """Validate the whole plan. Return the changes to make now, and the first stage if the deploy is split."""
     now, first = await _split_stages(call, plan) if has_stages else (plan.changes, None)
     check_successors(plan.state, plan.stack, now)
     return now, first
 
 
 async def predict_stops(call: Call, plan: Plan, submission: Submission) -> list[str]:
-    """For a dry run, raise Conflict if the deploy would stop a service without a successor. Return warnings.
+    """In a dry run, check whether the deploy would stop a service whose replacement cannot start.
 
-    A dry run without stages, as of `stack diff`, may precede either kind of deploy.
+    Raises `Conflict` or returns warnings. A dry run without stages, as in `stack diff`, may precede either kind of
+    deploy.
     """
     if (reason := explain_no_successor(plan.state, plan.stack, plan.changes)) is None:
         return []
@@ -203,19 +214,19 @@ async def _split_stages(call: Call, plan: Plan) -> tuple[list[Planned], FirstSta
     try:
         await rehearse_plan(call, early)
     except* (Conflict, InvalidRequest, PermissionDenied):
-        # The old and the new cannot exist together, as within a quota.
+        # The old and new objects cannot coexist, for example because of a quota, so deploy in one stage.
         first = None
     return (plan.changes if first is None else early), first
 
 
 async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> Deployed:
-    """Commit what a stack's deploy changes at once. Raises ApiError, and has changed nothing then."""
+    """Commit the changes that a stack deploy makes immediately. If this raises `ApiError`, nothing has changed."""
     state, stack, first = plan.state, plan.stack, None
     is_recorded = submission.is_recorded and state.feature_level >= STACK_DEPLOYS
     if is_recorded and submission.stage == "last":
         _refuse_late_stage(call, plan, submission)
     if is_queued := submission.adoption is not None or must_queue(plan, submission):
-        # The cluster's own refusals can only be known once the rollouts have ended. An adoption has none to wait for.
+        # The state machine's rejections are known only after the rollouts have ended. An adoption has none to wait for.
         await rehearse_plan(call, plan.changes, more, applied=submission.adoption is not None)
         now = [each for each in plan.changes if each.kind not in MEMBER_KINDS or each.verb == "none"]
         pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
@@ -281,14 +292,14 @@ def _make_checkpoint(
 
 
 def _inherits_target(plan: Plan, *, is_queued: bool) -> bool:
-    """Return whether the stack is between two versions, so that a rollback must go back to the one before."""
+    """Return whether the stack is between two versions, so that a rollback must return to the earlier one."""
     known, previous = plan.state.last_deploys.get(plan.stack), find_open_deploy(plan.state, plan.stack)
     if known is not None and known.is_open:
         return True  # Also after a first stage from before the upgrade, which has no row.
     if previous is None or find_checkpoint(plan.state, previous) is None:
         return False
-    # A deploy that has applied everything counts as the previous version, unless this one aborts its rollouts. An
-    # atomic one gets there only with its last stage, when its services have been observed serving.
+    # A deploy that has applied everything counts as the previous version, unless this deploy aborts its rollouts. An
+    # atomic deploy counts only from its last stage, when its services have been seen serving.
     is_unproven = previous.mode == "atomic" and previous.status is not StackDeployStatus.FINISHING
     blockers = _find_blockers(plan) if is_queued else Blockers()
     return is_unproven or previous.status is StackDeployStatus.QUEUED or bool(blockers.aborts or blockers.later_aborts)
@@ -299,7 +310,7 @@ def _is_changing(plan: Plan) -> bool:
 
 
 def _needs_row(plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> bool:
-    """Return whether a request gets a row. One that repeats the last deploy and does not wait needs none."""
+    """Return whether the request needs a deploy record. Repeating the last deploy without waiting needs none."""
     if submission.mode == "atomic" or _is_changing(plan) or must_queue(plan, submission):
         return True
     newest = find_newest_deploy(plan.state, plan.stack)
@@ -318,7 +329,10 @@ def _fingerprint(call: Call, submission: Submission) -> str:
 
 
 def _refuse_late_stage(call: Call, plan: Plan, submission: Submission) -> None:
-    """A last stage carries the whole project again, and would undo a deploy that has followed its first stage."""
+    """Raise `Conflict` if a last stage arrives after its first stage was superseded or rolled back.
+
+    A last stage contains the whole project again, so it would undo any deploy that followed its first stage.
+    """
     newest = find_newest_deploy(plan.state, plan.stack)
     if newest is None or not _is_changing(plan):
         return

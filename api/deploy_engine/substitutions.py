@@ -1,8 +1,8 @@
-"""Keeps the values of secret variables out of specs, where viewers, histories, the log and backups would have them.
+"""Keeps secret variables' values out of specs, where viewers, histories, the Raft log and backups would see them.
 
-Specs have a reference in place of each value, and mount a secret with it: see `consensus.model.secret_references`.
-Stack variables reach files as references. Only values that arrive in plain text, as in a chart, are searched for, once,
-and never in specs that Hivemind generates. Pure.
+A spec gets a reference in place of each value, and mounts a secret that holds the value: see
+`consensus.model.secret_references`. Stack variables already reach the files as references. Only values that arrive as
+plain text, as in a Helm chart, are searched for, only once, and never in specs that Hivemind generates.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from consensus.model.secret_references import EXPANDED_FIELDS, GROWTH, PREFIX, R
 from consensus.model.workload import WorkloadSpec
 
 _SHORTEST_NOTED = 8
-"""Files of variables also hold names, tags and ports, about which nobody needs a warning."""
+"""Shorter values get no warning, because variable files also hold names, tags and ports."""
 _OWN_LABELS = "hivemind."
 _MATCH = "_AS_TEXT"
 _DATA_DIRECTORY = "PGDATA"
@@ -38,12 +38,12 @@ Variables = Sequence[tuple[str, str]]
 
 
 def name_references(variables: Variables) -> dict[str, str]:
-    """Return the values that are worth hiding, by the names of their references. The first of a name gets that name."""
+    """Return the values that are worth hiding, by reference name. If a name repeats, its first value keeps it."""
     return {reference: value for reference, _, value in list_references(variables)}
 
 
 def conceal(wanted: Wanted, variables: Variables) -> Wanted:
-    """Return `wanted` with references for the values of `variables`, and with the secrets that hold them."""
+    """Return `wanted` with the values of `variables` replaced by references, plus the secrets that hold them."""
     values = name_references(variables)
     wanted, found = replace_values(wanted, values)
     return bind_references(move_configs(wanted, values.values()), values | found)
@@ -51,22 +51,22 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
 
 @limit_document(GROWTH)
 def replace_values(wanted: Wanted, values: Mapping[str, str]) -> tuple[Wanted, dict[str, str]]:
-    """Return `wanted` with a reference wherever one of `values` occurs, and the values found, by their references.
+    """Replace each occurrence of one of `values` with a reference. Return the result and the values that were found.
 
-    A match may be a coincidence, so it must not follow its variable. It therefore gets a reference of its own if the
-    files use the variable's.
+    A match may be a coincidence, so it must not change when its variable does. It therefore gets a separate reference
+    if the files also use the variable's own reference.
     """
     if not values:
         return wanted, {}
     decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
     visible = _join_visible_texts(wanted) if decrypted else ""
-    # SOPS encrypts names and paths, too. Hiding those elsewhere protects nothing, and breaks selectors of labels.
+    # SOPS also encrypts names and paths. Hiding those elsewhere protects nothing, and breaks label selectors.
     public = {name: value for name, value in decrypted.items() if value in visible}
     taken = list_used_references(wanted) - decrypted.keys()
     names = {
         value: name + _MATCH * (name in taken) for name, value in reversed([*values.items()]) if name not in public
     }
-    # A reference in the files stays whole, although its name may contain a value.
+    # Match existing references first, to keep them intact even if their names contain a value.
     pattern = re.compile("|".join([REFERENCE.pattern, *map(re.escape, sorted(names, key=len, reverse=True))]))
     found: dict[str, str] = {}
 
@@ -88,7 +88,7 @@ def replace_values(wanted: Wanted, values: Mapping[str, str]) -> tuple[Wanted, d
 
 
 def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
-    """Return `wanted` with a secret in place of each config file that has a reference or one of `values`."""
+    """Convert each config file that contains a secret reference or one of `values` into a secret."""
 
     def is_secret(content: ComposeContent) -> bool:
         is_text = content.encoding == "text"
@@ -110,9 +110,10 @@ def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
 def bind_references(
     wanted: Wanted, values: Mapping[str, str], *, existing: Collection[str] = (), frozen: Collection[str] = ()
 ) -> Wanted:
-    """Return `wanted` with a mounted secret for each reference of a container, and with the values in its secrets.
+    """Add a secret mount for each reference in a container, and add the secrets that hold the values.
 
-    `existing` references have a secret already, and need no value. The secrets of `frozen` ones keep their values.
+    The references in `existing` already have a secret, and need no value. The secrets of `frozen` references keep their
+    current values.
     """
     if not (values or existing):
         return wanted
@@ -147,12 +148,12 @@ def is_variable_mount(mount: DataMount) -> bool:
 
 
 def list_used_references(wanted: Wanted) -> set[str]:
-    """Return the references in the fields in which nodes expand them."""
+    """Return the names of the secret references in the fields where nodes expand them."""
     return {name for spec in wanted.workloads for _, each in spec.containers for name in list_references_of(each)}
 
 
 def list_references_of(container: ContainerSettings) -> list[str]:
-    """Return each occurrence of a reference that nodes expand."""
+    """Return each occurrence of a secret reference that nodes expand in the container's settings."""
     found: list[str] = []
 
     def collect(text: str) -> str:
@@ -171,12 +172,12 @@ def map_containers(wanted: Wanted, convert: Callable[[Any], Any]) -> Wanted:
 
 
 def _join_visible_texts(wanted: Wanted) -> str:
-    """Return the texts of all fields that cannot have references."""
+    """Return the concatenated text of all fields that cannot hold references, and so stay visible."""
 
     def clear(container: C) -> C:
         cleared: C = map_texts(container, lambda _: "")
         if isinstance(cleared, AppSpec):
-            # A token in a header is no name. It stays hidden elsewhere, and `note_shown` warns about the route.
+            # A token in a header is a real secret. It stays hidden elsewhere, and `note_shown` warns about the route.
             return replace(cleared, routes=[replace(route, headers=None) for route in cleared.routes])
         return cleared
 
@@ -193,7 +194,7 @@ def _join_visible_texts(wanted: Wanted) -> str:
 
 
 def decode_text(content: ComposeContent) -> ComposeContent:
-    """Return `content` as text if it is base64 of a text with references, as in a Kubernetes Secret."""
+    """Decode `content` to text if it is base64 of a text with references, as in a Kubernetes Secret."""
     if content.encoding == "text":
         return content
     try:
@@ -205,24 +206,24 @@ def decode_text(content: ComposeContent) -> ComposeContent:
 
 
 def has_reference(content: ComposeContent) -> bool:
-    """Return whether a secret or config file refers to a secret variable. Only texts get variables."""
+    """Return whether a secret or config file refers to a secret variable. Binary content never does."""
     content = decode_text(content)
     return content.encoding == "text" and REFERENCE.search(content.content or "") is not None
 
 
 def name_secret(kind: str, name: str) -> str:
-    """Return a valid name of a secret. The hash tells names apart that differ only in case, or at their ends."""
+    """Derive a valid secret name. A hash suffix distinguishes names that differ only in case or in a truncated part."""
     word = re.sub(r"[^a-z0-9]+", "-", name.removeprefix(PREFIX).lower())[:40].strip("-")
     return f"{kind}.{word}-{hashlib.sha256(name.encode()).hexdigest()[:6]}"
 
 
 def _move(mount: DataMount, secret: str) -> DataMount:
-    """Return the mount of a config file as that of a secret at the same place."""
+    """Convert a config file mount into a mount of `secret` at the same location."""
     return replace(mount, name=secret, target=None if mount.env else mount.path("config"))
 
 
 def map_texts(value: Any, change: Callable[[str], str]) -> Any:
-    """Return `value` with the result of `change` for each text in which nodes expand references."""
+    """Return `value` with `change` applied to each string in which nodes expand references."""
     match value:
         case str():
             return change(value)
@@ -239,7 +240,7 @@ def map_texts(value: Any, change: Callable[[str], str]) -> Any:
 
 
 def note_shown(spec: WorkloadSpec, values: Mapping[str, str]) -> Iterator[Note]:
-    """Yield a warning for each field that has the value of a secret variable in plain text."""
+    """Yield a warning for each field that contains the value of a secret variable in plain text."""
     for field, content in msgspec.to_builtins(spec).items():
         text = msgspec.json.encode(content).decode() if field not in ("name", "namespace", "secrets", "labels") else ""
         for name, value in values.items():

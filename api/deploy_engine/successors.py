@@ -1,4 +1,4 @@
-"""Refuses changes that delete a serving service while the one that replaces it could not start. Pure."""
+"""Rejects a deploy that deletes a serving service when its replacement could not start."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from consensus.store.state import State
 
 
 def check_successors(state: State, stack: str, planned: Sequence[Planned]) -> None:
-    """Raise Conflict if no node that a successor needs takes containers. `planned`: the changes that are made now."""
+    """Raise `Conflict` if none of the nodes that a replacement service needs is schedulable.
+
+    `planned` are the changes that are applied now.
+    """
     if (reason := explain_no_successor(state, stack, planned)) is not None:
         raise Conflict(reason)
 
@@ -39,7 +42,7 @@ def explain_no_successor(state: State, stack: str, planned: Sequence[Planned]) -
 
 
 def _list_possible_nodes(state: State, old: App, new: Planned) -> list[str]:
-    """Return the nodes on which `new` could replace `old`; none if it is no successor."""
+    """Return the nodes on which `new` could replace `old`, or an empty list if it is not a replacement."""
     if not isinstance(new.spec, AppSpec):
         return []
     mounted = {mount.name for mount in new.spec.all_volumes}

@@ -1,4 +1,4 @@
-"""Warnings about apps and jobs that a deploy takes out of their stack or Helm release."""
+"""Warns when a deploy takes an app or job away from the stack or Helm release that owns it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from consensus.model.workload import WorkloadSpec
 def note_takeovers(namespace: str, planned: Iterable[Planned]) -> Iterator[Note]:
     """Yield a note for each update after which an app or job no longer belongs to its owner.
 
-    Manifests replace whatever has their name, with its domains and mounts, and the owner's next deploy is refused.
+    A manifest replaces any object with its name, including that object's domains and mounts, and the owner's next
+    deploy is then rejected.
     """
     for each in planned:
         if not (isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec)):

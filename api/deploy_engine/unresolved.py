@@ -1,6 +1,7 @@
-"""Refuses files with secret references for which their namespace has no value. Pure.
+"""Rejects files that refer to secret variables for which their namespace has no value.
 
-Admission checks each changed object, too. This check covers the unchanged ones, and names all variables at once.
+Admission also checks each changed object. This check additionally covers the unchanged ones, and reports all missing
+variables at once.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from consensus.store.state import State
 
 
 def refuse_unresolved(state: State, namespace: str, wanted: Wanted) -> None:
-    """Raise UnresolvedReference if `wanted`, which has got the namespace's secret variables, still needs one."""
+    """Raise `UnresolvedReference` if `wanted` still has an unresolved reference after secret variables were bound."""
     if found := list(find_unresolved(wanted)):
         if wanted.project is not None:
             # Every field of a compose file takes the value of a variable.

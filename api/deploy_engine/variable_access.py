@@ -1,4 +1,4 @@
-"""Decides whether a request may have the values of secret variables filled in."""
+"""Checks whether a request may have the values of secret variables filled into its fields."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from consensus.rights.access import SEE_ENV
 
 
 def select_secret_values(call: Call, namespace: str, document: object, variables: Variables) -> dict[str, str]:
-    """Return the values of those `variables` that `document` refers to, by name, to fill its fields. Raises ApiError.
+    """Return the values, by name, of the secret `variables` that `document` refers to. Raises `ApiError`.
 
-    The caller must be able to give them to containers, and keeps at most the permissions of their authors.
+    The caller must have permission to pass them to containers, and the request is restricted to the permissions of
+    their authors.
     """
     known = name_references(variables)
     names = list_variables(msgspec.json.encode(document).decode()) if known else []

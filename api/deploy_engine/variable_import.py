@@ -1,6 +1,6 @@
-"""Reads the variables of a git stack as version 0.7.0 stored them. Pure.
+"""Migrates a Git stack's variables from the format in which version 0.7.0 stored them.
 
-That format is released, so this module must not follow later changes of the rules.
+That format is released, so this module must not change when the rules for variables do.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from consensus.model.stack_settings import GitVariables, StackSettings, Variable
 
 
 def import_git_variables(stored: StackSettings, fields: GitVariables, *, is_newest: bool) -> StackSettings:
-    """Return settings in the format of 0.7.0 with the variables that the stack's pipeline kept in `fields`.
+    """Merge the variables from the pipeline's `fields` into settings that are in the 0.7.0 format.
 
-    The pipeline overrode the newest settings, and only it had the names of secrets. Each deploy copied the plain
-    variables into the settings, so earlier versions have their own.
+    In 0.7.0, the pipeline overrode the newest settings, and only the pipeline had the names of secrets. Each deploy
+    copied the plain variables into the settings, so older versions have their own.
     """
     named = {name: Variable("", is_secret=True, secret=secret) for name, secret in fields.secret_variables.items()}
     if is_newest:

@@ -1,4 +1,4 @@
-"""Reads the secrets that a stack's variables name."""
+"""Reads the secrets that a stack's variables refer to."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.store.state import State
 
 
 def find_named_secrets(state: State, namespace: str, settings: StackSettings) -> list[Secret]:
-    """Return the secrets that the variables name, as far as they exist."""
+    """Return the existing secrets that the variables refer to."""
     names = [*(each.secret for each in settings.variables.values()), settings.variables_secret]
     return [row for name in dict.fromkeys(names) if name and (row := find_secret(state, namespace, name))]
 
@@ -23,9 +23,9 @@ def find_named_secrets(state: State, namespace: str, settings: StackSettings) ->
 def resolve_variables(
     state: State, open_secret: OpenSecret, namespace: str, settings: StackSettings, age: int = 0
 ) -> StackSettings:
-    """Return `settings` with the values of the secrets that they name. Raises SecretUnavailable.
+    """Return `settings` with the values of the referenced secrets filled in. Raises `SecretUnavailable`.
 
-    `age`: how many versions of each secret to go back, as far as it has them.
+    `age` is the number of versions to go back in each secret, limited to the versions that it has.
     """
     unreadable: dict[str, str] = {}
 
@@ -52,7 +52,7 @@ def resolve_variables(
             unreadable["variables_secret"] = (
                 f"expected lines such as NAME=value in secret {settings.variables_secret!r}"
             )
-    # As `$(cat file)` does: `echo` and editors end a value with a line break.
+    # Strip trailing line breaks, as `$(cat file)` does, because `echo` and editors add one.
     named = {
         name: replace(each, value=read(f"secret_variables.{name}", each.secret).rstrip("\r\n"))
         for name, each in settings.variables.items()

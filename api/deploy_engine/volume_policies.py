@@ -1,6 +1,6 @@
-"""The copies and the failover that a file asks for its volumes. Pure.
+"""Handles the replication and failover settings that a stack's files request for its volumes.
 
-A deploy sets only the fields that the file names. So it deletes a copy only if the file has a lower number.
+A deploy sets only the fields that the file mentions, so it deletes a copy only if the file specifies a lower number.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from consensus.store.state import State
 
 
 def read_request(value: Any, place: str, notes: list[Note]) -> PolicyRequest | None:
-    """Return `value`, which is at `place` of a file. If it is invalid, the reason is added to `notes`."""
+    """Parse the volume policy `value` found at `place` in a file. If invalid, add to `notes` and return None."""
     request = convert_or_note(value, PolicyRequest, place, notes)
     problems = [] if request is None else list(request.problems())
     notes += [Note(f"{place}.{field}", message, refused=True) for field, message in problems]
@@ -47,7 +47,7 @@ def list_policy_changes(state: State, namespace: str, wanted: Wanted) -> Iterato
 
 
 def describe_policy(policy: VolumePolicy) -> PolicyRequest:
-    """Return the policy with the fields of files."""
+    """Convert a stored policy into the form that files use."""
     return PolicyRequest(
         copies=policy.copies,
         pooled=policy.pooled,
@@ -58,7 +58,7 @@ def describe_policy(policy: VolumePolicy) -> PolicyRequest:
 
 
 def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool) -> Iterator[Note]:
-    """Yield notes on the copies that a deploy deletes, and on those that it keeps although the file has none."""
+    """Yield notes on the volume copies that a deploy deletes, and on those it keeps although the file omits them."""
     of_databases = _map_database_volumes(state, namespace, wanted)
     yield from _note_protection(state, namespace, wanted, of_databases)
     for volume, request in _list_existing(state, namespace, wanted):
@@ -96,7 +96,10 @@ def _map_database_volumes(state: State, namespace: str, wanted: Wanted) -> dict[
 
 
 def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases: Mapping[str, str]) -> Iterator[Note]:
-    """Yield what `consensus.apply.database.protect_volumes` gives the volumes of databases, or why it gives nothing."""
+    """Yield notes on the automatic replication of database volumes, or on why there is none.
+
+    The cluster sets it up in `consensus.apply.database.protect_volumes`.
+    """
     hosts = count_pool_hosts(state, namespace) if of_databases else 0
     for key, app in of_databases.items():
         place, existing = f"volume {short(key)}", state.volumes.get(key)
@@ -117,7 +120,7 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
                 advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
                 yield Note(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
             elif asked.copies is None and hosts >= LEAST_NODES_TO_FENCE and is_single:
-                # Earlier versions did not record who chose the number.
+                # Only advise, because earlier versions did not record who chose the number of copies.
                 advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
                 yield Note(
                     place, f"has no replica on another node, so {app} does not survive the loss of its node: {advice}"
@@ -144,13 +147,13 @@ def _has_policy(volume: Volume) -> bool:
 
 
 def _is_outside(state: State, volume: Volume) -> bool:
-    """Return whether the volume has data, and that is not in the storage pool."""
+    """Return whether the volume has data outside the storage pool."""
     has_data = volume.node_id is not None and bool(list_with_data(state, [volume.name], volume.node_id))
     return has_data and not is_in_pool(state, volume.name)
 
 
 def _list_existing(state: State, namespace: str, wanted: Wanted) -> Iterator[tuple[Volume, PolicyRequest]]:
-    """Yield the volumes of the file that exist, with those of single replicas, and what it asks for each."""
+    """Yield the file's existing volumes, including per-replica volumes, each with its requested policy."""
     homes = map_namespaces(state, "volumes")
     for name in wanted.volumes:
         if (volume := state.volumes.get(find_or_make_key(homes, namespace, name))) is not None:

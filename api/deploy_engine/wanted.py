@@ -1,4 +1,4 @@
-"""The objects that a stack or manifests ask for."""
+"""The desired state of a deploy: the apps, jobs, volumes and other objects that a stack or manifests describe."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 
 OWNER = RELEASE_LABEL
-"""Label of the objects that a release created; its value is the release's name."""
+"""The label on objects that a Helm release created. Its value is the release's name."""
 HOOK = HOOK_LABEL
-"""Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""
+"""The label on apps and jobs that a Helm hook created. The release's deploys leave them alone."""
 PROJECT_LABEL = "hivemind.project"
-"""Label that tells apart the projects in one stack. The first project has none."""
+"""The label that distinguishes the Compose projects within one stack. The first project has none."""
 OWNER_LABELS = (STACK_LABEL, OWNER, HOOK, PROJECT_LABEL)
-"""These decide which deploy owns a service."""
+"""The labels that determine which deploy owns a service."""
 MountPaths = Mapping[str, frozenset[str] | None]
-"""By service, the container paths of its writable mounts; None if the client has not sent them."""
+"""The container paths of each service's writable mounts, or None if the client has not sent them."""
 Texts = dict[str, str | None]
 T = TypeVar("T")
 W = TypeVar("W", bound=WorkloadSpec | NetworkPolicy)
 
 
 class ComposeContent(Struct, frozen=True, kw_only=True):
-    """A secret or a config. The command line replaces `file` and `environment` by `content`.
+    """A secret or config in a compose file. The CLI replaces `file` and `environment` with `content`.
 
     Attributes:
         encoding: `base64` for contents that are not text.
@@ -54,11 +54,12 @@ class ComposeContent(Struct, frozen=True, kw_only=True):
 
 
 class Owner(Struct, frozen=True):
-    """What apps and jobs belong to: those whose `label` has the value `name`.
+    """The owner of apps and jobs, such as a stack or Helm release. It owns those whose `label` has the value `name`.
 
     Attributes:
-        adopts: whether it takes over the apps and jobs that it wants, unless they are those of a Helm release.
-        is_stack: whether a release is the whole stack of its name, and so also owns what other formats have deployed.
+        adopts: whether it takes over existing apps and jobs that it declares, unless they belong to a Helm release.
+        is_stack: whether a Helm release is the whole stack of the same name, and so also owns what other formats
+            deployed there.
     """
 
     label: str
@@ -68,11 +69,11 @@ class Owner(Struct, frozen=True):
 
     @property
     def labels(self) -> tuple[str, ...]:
-        """The labels by which its apps, jobs and network policies are found."""
+        """The labels that identify this owner's apps, jobs and network policies."""
         return (self.label, STACK_LABEL) if self.is_stack else (self.label,)
 
     def claims(self, labels: Mapping[str, str], *, is_wanted: bool) -> bool:
-        """Return whether an app or job with these labels is its own."""
+        """Return whether an app or job with these labels belongs to this owner, or is taken over by it."""
         takes_over = (self.adopts and is_wanted) or (self.is_stack and labels.get(STACK_LABEL) == self.name)
         return labels.get(self.label) == self.name or (takes_over and OWNER not in labels)
 
@@ -81,27 +82,29 @@ class Owner(Struct, frozen=True):
 
 
 class Wanted(Struct, frozen=True, kw_only=True):
-    """The objects by their names.
+    """The desired objects of a deploy, by name, together with the options for applying them.
 
     Attributes:
-        external: volumes that must exist already.
-        volume_policies: by volume, the copies that the file asks for.
-        repeated: the jobs that are deleted and created again by each deploy, so that they run again.
-        starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
+        external: volumes that must already exist.
+        volume_policies: the replication settings that the file requests, by volume.
+        repeated: the jobs that each deploy deletes and recreates, so that they run again.
+        starts: whether the deploy starts stopped apps and exited replicas, as docker compose does.
         restarts: the apps that get new replicas even if they are unchanged.
-        completed: the one-shots whose wanted versions have succeeded before, and do not run again.
-        pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
-        pins: whether the apps name their older versions of secrets and configs, and keep their running images.
+        completed: the one-shot services whose desired version has already succeeded, and so does not run again.
+        pulls: whether the deploy resolves all image tags again, and not only those with `pull_policy: always`.
+        pins: whether the apps' specs pin older versions of secrets and configs, and keep their running images.
         pins_jobs: whether scheduled jobs get the deploy's digests even with `pull_policy: always`, as apps do.
-        unsized: the apps whose number of replicas the file leaves open.
-        unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
-            without `host_address`.
-        spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
-        project: all services of a compose project, also those that the deploy leaves alone; None for other formats.
-        suggestions: what the file could add. Only a dry run tells them, since each deploy would repeat them.
-        settings: those of the stack, to be stored with the deploy. By default, files get the stored ones.
-        rendering: what the deploy records of its source and its render; None if it deploys only a part of a stack.
-        kept: the apps whose running replicas are as good as the wanted ones, so that they stay.
+        unsized: the apps whose replica count the file does not specify.
+        unnumbered_ports: the ports that the deploy publishes on automatically chosen node ports, by app. The app's spec
+            has them without `host_address`.
+        spared: the apps, jobs and network policies, as (kind, name), that are not desired but must not be deleted.
+        project: all services of a Compose project, including those that the deploy leaves alone. None for other
+            formats.
+        suggestions: hints on what the file could add. Only a dry run shows them, because every deploy would repeat
+            them.
+        settings: the stack's settings, to be stored with the deploy. By default, the stored settings are used.
+        rendering: the record of the deploy's source and rendered specs. None if only part of a stack is deployed.
+        kept: the apps whose running replicas are equivalent to the desired ones, and so are not replaced.
     """
 
     apps: Mapping[str, AppSpec]
@@ -143,7 +146,9 @@ class Wanted(Struct, frozen=True, kw_only=True):
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
 
     def label_contents(self, labels: Mapping[str, str]) -> Wanted:
-        """Return a copy with `labels` on all secrets and configs. Only those that a deploy creates get them."""
+        """Return a copy with `labels` on all secrets and configs. They take effect only on those that a deploy
+        creates.
+        """
 
         def changed(rows: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
             return {name: replace(row, labels={**row.labels, **labels}) for name, row in rows.items()}
@@ -173,7 +178,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
 
 def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) -> T | None:
-    """Return `value` as `kind`. If that fails, the reason is added to `notes`."""
+    """Convert `value` to the type `kind`. On failure, add an error to `notes` and return None."""
     try:
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:

@@ -1,4 +1,4 @@
-"""One run of the handler of a request with an Idempotency-Key."""
+"""The state of one handler run for an API request that has an Idempotency-Key."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from consensus.store.state import State
 
 
 class Attempt(Struct):
-    """What the calls of one run share.
+    """The state shared by the calls of one handler run.
 
     Attributes:
-        context: the sealed `RequestContext` for the log entry. It differs between attempts.
-        committed: set if the run only rebuilds the response to this command. It then proposes nothing.
-        transition: the states around that command, if this node has them.
-        is_past_commit: whether such a run has reached its command.
+        context: the encrypted `RequestContext` to store in the Raft log entry. It differs between attempts.
+        committed: set if the request's command is already committed, so that this run only rebuilds the response and
+            proposes nothing.
+        transition: the cluster states before and after that command, if this node has them.
+        is_past_commit: whether such a rebuilding run has reached the point where it would propose its command.
         is_final: False if the response must not be stored, because a retry may get further.
     """
 
@@ -28,7 +29,7 @@ class Attempt(Struct):
 
     @property
     def state(self) -> State | None:
-        """The state that the handler sees instead of the current one."""
+        """The historical cluster state that the handler sees instead of the current one, or None."""
         if self.transition is None:
             return None
         return self.transition.after if self.is_past_commit else self.transition.before

@@ -1,4 +1,7 @@
-"""Names the objects of a command for the audit log, because the path of a request often has none."""
+"""Extracts the names of the objects that a command affects, for the audit log.
+
+The request path alone often does not name them.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _NAMING_FIELDS = ("name", "username", "id", "key", "app", "job", "volume", "stac
 
 
 def name_objects(command: AnyCommand) -> tuple[str, ...]:
-    """Return what each part of `command` does to which object, such as ``create job shop/report``."""
+    """Return an action and an object for each subcommand of `command`, such as ``create job shop/report``."""
     parts = command.commands if isinstance(command, Batch) else [command]
     names = [f"{_describe_type(type(part))} {_find_name(part)}".strip()[:_LONGEST] for part in parts[:_MOST]]
     return (*names, f"and {len(parts) - _MOST} more") if len(parts) > _MOST else tuple(names)
@@ -28,7 +31,7 @@ def _describe_type(kind: type) -> str:
 
 
 def _find_name(value: Struct) -> str:
-    """Return the name in `value` or in a struct inside it; "" if the command is about the whole cluster."""
+    """Return the object name in `value` or a nested struct, or "" if the command affects the whole cluster."""
     if isinstance(value, ChangeSettings):
         return ", ".join(sorted(value.values))
     if isinstance(value, ForgetRuns):

@@ -1,4 +1,4 @@
-"""Work that goes on after the response to its request, such as the hooks of a Helm release."""
+"""Runs work that continues after an API response has been sent, such as the hooks of a Helm release."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from consensus.model.expansion import limit_request
 
 
 class Background:
-    """Runs work while `run` does. A node that stops cancels it. `contain` gets its unexpected errors."""
+    """Runs background work for as long as `run` is running.
+
+    The work is cancelled when the node stops. Its unexpected errors are passed to `contain`.
+    """
 
     def __init__(self, contain: Callable[[str, BaseException], None]) -> None:
         self._contain = contain
@@ -26,14 +29,17 @@ class Background:
                 self._nursery = None
 
     def start(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
-        """Start `work`, whose object `unit` names. Raises Unavailable."""
+        """Start `work` in the background. `unit` names its object in error reports.
+
+        Raises `Unavailable` if the node is starting or stopping.
+        """
         if self._nursery is None:
             raise Unavailable("this node is starting or stopping")
         self._nursery.start_soon(self._run_contained, unit, work)
 
     async def _run_contained(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
         try:
-            # The rest of the request's budget could run out halfway.
+            # Give the work its own budget, because what remains of the request's could run out halfway.
             with limit_request():
                 await work()
         except Exception as error:

@@ -1,8 +1,8 @@
-"""Several operations in one request: either one after the other, each with its own result, or atomically.
+"""Batch requests: several API operations in one request, run either independently in order or atomically.
 
-An atomic batch runs every handler up to the command that it would propose, proposes all commands as one log entry, and
-then resumes each handler with its outcome. Until it proposes, a handler sees the state that the commands before its own
-will leave, to which its command is then applied (consensus/apply/batch.py).
+An atomic batch runs each handler until it proposes its command, commits all commands as one Raft log entry, and then
+resumes each handler with its outcome. Before it proposes, a handler sees a preview of the state after the preceding
+commands, which is the state that its own command will be applied to (consensus/apply/batch.py).
 """
 
 from __future__ import annotations
@@ -49,14 +49,14 @@ from consensus.rights.reach import EVERYWHERE, NOWHERE
 from consensus.store.state import State
 
 MOST_DEPTH = 4
-"""An operation may make operations of its own, as the deploy of a stack does, but none may do so without end."""
+"""The maximum nesting of batches. An operation may issue operations of its own, as a stack deploy does."""
 
 
 class Operation(Struct, frozen=True, forbid_unknown_fields=True):
-    """An operation of a batch.
+    """One API operation in a batch request.
 
     Attributes:
-        path: below ``/api``; it may have a query.
+        path: the path relative to ``/api``. It may include a query string.
     """
 
     method: str
@@ -65,11 +65,12 @@ class Operation(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RecordWrite(Operation, frozen=True):
-    """An operation with which a deploy stores its own files, variables or revision. No client can send one.
+    """An internal operation with which a deploy stores its own files, variables or revision. Clients cannot send it.
 
     Attributes:
-        author_rights: those of the earlier version that it stores again; by default those of the request.
-        permission: replaces that of the route, for a value that the client can neither choose nor read.
+        author_rights: the author's permissions from an earlier version that is being stored again. Defaults to the
+            request's permissions.
+        permission: overrides the route's permission, for a value that the client can neither choose nor read.
     """
 
     author_rights: AuthorRights | None = None
@@ -77,7 +78,7 @@ class RecordWrite(Operation, frozen=True):
 
 
 class Result(Struct, frozen=True, kw_only=True):
-    """The result of an operation of a batch: its `data`, or an `error`."""
+    """The result of one operation in a batch: its `data`, or an `error`."""
 
     success: bool
     status: int
@@ -90,14 +91,14 @@ def make_failure(error: ApiError) -> Result:
 
 
 async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
-    """Run the operations in order; a failed one does not stop the ones after it.
+    """Run the operations in order. A failed operation does not stop the following ones.
 
-    Once the results exceed the limit of an answer, the remaining operations fail without being run.
+    Once the results exceed the response size limit, the remaining operations fail without being run.
     """
     results: list[Result] = []
     size = 0
     for number, operation in enumerate(operations):
-        # Reads never wait, and a hundred of them would be one step of the event loop.
+        # Yield explicitly: reads never wait, so a hundred of them would otherwise block the event loop.
         await trio.lowlevel.checkpoint()
         try:
             if size > MAX_ANSWER_BYTES:
@@ -118,7 +119,7 @@ async def _run_one(call: Call, names: Names | None) -> Result:
     if not is_keyed(call.route, call.headers, call.state):
         authorise_call(call, names, call.path)
         return await _finish(call)
-    # Each operation has a key of its own, so that the retry of an interrupted batch resumes it.
+    # Each operation has its own idempotency key, so that retrying an interrupted batch resumes it.
     response = await make_keyed_write(call, names, partial(run_handler, call)).respond()
     return Result(success=True, status=response.status, data=msgspec.json.decode(response.body)["data"])
 
@@ -131,11 +132,13 @@ async def run_atomically(
     first: Sequence[AnyCommand] = (),
     last: Sequence[AnyCommand] = (),
 ) -> list[Result]:
-    """Run all operations as one change. In errors, they have the names in `titles`, by default ``operation 0``.
+    """Run all operations as one atomic change.
 
-    `last` are commands of the request itself, which are applied after them, and have the last titles. The handler
-    must authorise them: the namespaces of the route's permission do not limit them. `first` are such commands that are
-    applied before the operations.
+    Error messages call the operations by their `titles`, which default to ``operation 0`` and so on.
+
+    `first` and `last` are commands of the request itself, applied before and after the operations. The titles of `last`
+    follow those of the operations. The handler must authorise these commands itself, because they are not limited to
+    the namespaces of the route's permission.
 
     Raises:
         ApiError: an operation failed, and nothing was changed.
@@ -169,9 +172,10 @@ async def rehearse(
     applied: bool,
     first: Sequence[AnyCommand] = (),
 ) -> None:
-    """Raise the ApiError that `run_atomically` would, and change nothing.
+    """Dry-run an atomic batch: raise the `ApiError` that `run_atomically` would raise, but change nothing.
 
-    `applied`: whether to look for the cluster's refusals, too, and not only for those of the handlers.
+    If `applied` is set, also check whether the state machine would reject the commands. Otherwise only the handlers'
+    checks run.
     """
     async with trio.open_nursery() as nursery:
         prepared = await _prepare_all(batch, operations, titles, first, nursery)
@@ -200,7 +204,7 @@ async def _prepare_all(
     first: Sequence[AnyCommand],
     nursery: trio.Nursery,
 ) -> list[_Prepared]:
-    """Run each handler in `nursery` up to its command. Raises ApiError."""
+    """Run each operation's handler in `nursery` until it proposes its command. Raises `ApiError`."""
     prepared, after = [], batch.state
     for number, command in enumerate(first, len(operations)):
         after = _preview_command(after, command, number, batch.now_s)
@@ -218,18 +222,18 @@ def _make_batch_error(error: ApiError, title: str) -> ApiError:
 
 
 def _preview_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
-    """Return `state` after `command`, which is number `number` of a batch.
+    """Return a preview of `state` after `command`, which is at position `number` in a batch.
 
-    If it is refused, `state` itself: the whole batch will be refused.
+    If the command is rejected, return `state` unchanged; the whole batch will then be rejected.
     """
     draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("batch", number))
     return state if isinstance(apply_command(draft, command), Refusal) else draft.state
 
 
 class _Prepared:
-    """One operation of an atomic batch. Its handler pauses when it proposes its command.
+    """One operation of an atomic batch, whose handler is suspended when it proposes its command.
 
-    Names in the operation can also be those of rows in `after`, the state after the operations before it.
+    The operation may refer to objects that exist only in `after`, the state after the preceding operations.
     """
 
     def __init__(self, batch: Call, operation: Operation, number: int, after: State, title: str) -> None:
@@ -287,7 +291,7 @@ class _Prepared:
         return self.command
 
     def list_commands(self) -> Sequence[AnyCommand]:
-        """Return the command, or its parts if it is a batch itself, because batches do not nest."""
+        """Return the command, or its subcommands if it is itself a batch, because batch commands cannot be nested."""
         command = self.require_command()
         return command.commands if isinstance(command, Batch) else [command]
 
@@ -299,7 +303,10 @@ class _Prepared:
 def _prepare(
     batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
 ) -> tuple[Call, Names | None]:
-    """Return the call for an operation, and unless it is public the names for `authorise_call`. Raises ApiError."""
+    """Build the `Call` for an operation, and the names for `authorise_call` (None for a public route).
+
+    Raises `ApiError` if the operation is invalid.
+    """
     if batch.depth >= MOST_DEPTH:
         raise InvalidRequest(f"expected operations that are nested {MOST_DEPTH} levels deep at most")
     parts = urlsplit(operation.path)

@@ -1,4 +1,4 @@
-"""A request as handlers see it."""
+"""Defines `Call`, the request object that API handlers receive."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class _Named(Protocol):
 
 
 class _BodyNamespace(Struct, frozen=True):
-    """The namespace in a body, if the client gives one."""
+    """The optional `namespace` field of a request body."""
 
     namespace: str | None = None
 
@@ -84,19 +84,22 @@ N = TypeVar("N", bound=_Named)
 S = TypeVar("S")
 T = TypeVar("T")
 SLICE_S = 0.002
-"""Lists are converted in slices of time, not of rows: a row may have thousands of ports."""
+"""How long a list conversion may run before it yields to the event loop.
+
+The limit is a time and not a row count, because one row may have thousands of ports.
+"""
 INLINE_BODY_BYTES = 64 * 1024
-"""Checking the values of a larger body takes longer than the event loop may be held."""
+"""Larger bodies are validated in a worker thread, because they would block the event loop for too long."""
 MAX_KEY_LENGTH = 255
 KEYED_FINGERPRINTS = 3
-"""The feature level from which on all nodes use the same secret for the fingerprints of requests."""
+"""The feature level from which all nodes use the same secret key for request fingerprints."""
 MAX_TARGET_LENGTH = 500
 MAX_OPERATIONS = 100
-"""The size limit of a client's batch."""
+"""The maximum number of operations in a client's batch."""
 
 
 class Services(Struct, frozen=True):
-    """The objects that all requests share."""
+    """The services and caches that all API requests share."""
 
     deps: Deps
     table: RouteTable[Call]
@@ -115,7 +118,7 @@ class Services(Struct, frozen=True):
     shared: dict[object, Any] = {}
 
     def get_shared(self, make: Callable[[Deps], T]) -> T:
-        """Return this API's only object of a class that belongs to higher modules. The first call makes it."""
+        """Return this API's single instance of a class from a higher layer, creating it on first use."""
         if make not in self.shared:
             self.shared[make] = make(self.deps)
         return cast("T", self.shared[make])
@@ -125,28 +128,30 @@ Propose = Callable[[AnyCommand, Origin], Awaitable[AnyOutcome]]
 
 
 class Call:
-    """The argument of a handler: an authorised request, and the services that handlers need.
+    """The argument of a route handler: an authorised request, plus the services that handlers need.
 
     Attributes:
-        path: the path's variables; names of resources are replaced by the keys of their rows.
-        target: the requested path below ``/api``, with the namespace that the client gave.
+        path: the path variables, with resource names replaced by the keys of their rows.
+        target: the requested path relative to ``/api``, with the namespace that the client gave.
         address: the client's IP address.
-        identity: the authenticated user; not available on PUBLIC routes.
-        reach: the namespaces in which the user may perform the operation.
-        still_allowed: whether the credentials are still valid and allow as much as before. Long responses call it
-            regularly.
-        headers: by lowercase name.
-        image_warnings: those of security policies about the images of the proposed commands.
-        span: names the span of the request; "" if it is not traced.
-        warnings: those of admission. They are added to the answer, and the operations of a batch share them.
-        attempt: set while the request runs as a `KeyedWrite`.
+        identity: the authenticated user. Not available on public routes.
+        reach: the scope of the user's permission: the namespaces in which they may perform the operation.
+        still_allowed: returns whether the credentials are still valid and grant as much as before. Long-running
+            responses call it regularly.
+        headers: the request headers, by lowercase name.
+        image_warnings: warnings from security policies about the images in the proposed commands.
+        span: identifies the request's trace span, or "" if the request is not traced.
+        warnings: warnings from admission checks. They are added to the response, and shared by the operations of a
+            batch.
+        attempt: set while the request runs as an idempotent `KeyedWrite`.
         decision: set while `handling.decide` runs a handler that commits at most once.
-        own_term: set if the leader has begun the request before confirming its state.
-        depth: in how many batches this operation is.
-        is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
-            then keep their unresolved secret references.
-        usable_secrets: the namespaces and names of those that its specs may mount without permission on secrets.
-        has_dump: whether the user has confirmed a dump of the held database that the request stops.
+        own_term: set if the leader started the request before confirming that its state is current.
+        depth: the number of batches in which this operation is nested.
+        is_recovery: whether the request only restores, after a failure, something that the cluster ran before. Its
+            specs may then keep unresolved secret references.
+        usable_secrets: the secrets, as (namespace, name), that the request's specs may mount without a permission on
+            secrets.
+        has_dump: whether the user has confirmed having a dump of the held database that the request stops.
         writes_record, record_rights: whether the operation is a `RecordWrite`, and its `author_rights`.
     """
 
@@ -211,7 +216,7 @@ class Call:
 
     @property
     def pieces(self) -> AsyncIterator[bytes]:
-        """The body of an upload, piece by piece."""
+        """The body of an upload, as a stream of chunks."""
         if self._pieces is None:
             raise RuntimeError(f"{self.route.name} is not declared as an upload")
         return self._pieces
@@ -222,14 +227,14 @@ class Call:
 
     @property
     def state(self) -> State:
-        """The state of this node; in an atomic batch, the state that the operations before this one will leave."""
+        """This node's cluster state. In an atomic batch, a preview of the state after the preceding operations."""
         return self._state_before or self.committed_state
 
     @property
     def committed_state(self) -> State:
-        """The state of this node; after the request's commit, the state that this left, without later writes.
+        """This node's committed state. After the request has committed, the state right after that commit.
 
-        While a lost response is rebuilt, it is the state at the time of the first request.
+        While a lost response is being rebuilt, this is the state at the time of the original request.
         """
         if self.decision is not None and self.decision.after is not None:
             return self.decision.after
@@ -242,9 +247,10 @@ class Call:
         return self.deps.now_s()
 
     async def decode_body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
-        """Return the JSON body. Fields that only `answer` has are ignored: see `api.http.body.decode`.
+        """Decode and return the JSON body.
 
-        Raises InvalidRequest, UnsupportedMediaType, PayloadTooLarge.
+        Fields that exist only in the response type `answer` are ignored: see `api.http.body.decode`. Raises
+        `InvalidRequest`, `UnsupportedMediaType` or `PayloadTooLarge`.
         """
         media_type = self.headers.get("content-type", "application/json").partition(";")[0].strip().lower()
         # `curl -d` sends JSON as x-www-form-urlencoded by default. A real form fails in the decoder.
@@ -254,23 +260,24 @@ class Call:
         self._has_large_body = len(data) > INLINE_BODY_BYTES
         decode = partial(bodies.decode, data, kind, answer=answer)
         body = await trio.to_thread.run_sync(decode) if self._has_large_body else decode()
-        # In a batch, the field alone would not say which object is meant.
+        # In a batch, prefix the object's name, because the field alone would not identify the object.
         name = getattr(body, "name", None) or next(iter(self.path.values()), "")
         self.warnings += (f"{name}: {each}" if self.depth and name else each for each in numbers.judge_body(body))
         return body if self._identity is None else resolve_in_body(self.state, self._identity, body)
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
-        """Refuse the problems of the body as `refuse_problems` does. A large body is checked in a thread."""
+        """Raise `InvalidRequest` if the body has `problems`, like `refuse_problems`. Large bodies use a thread."""
         if self._has_large_body:
             await trio.to_thread.run_sync(refuse_problems, problems)
         else:
             refuse_problems(problems)
 
     async def place_new_row(self, body: N) -> N:
-        """Return `body`, the declaration of a new row, with the prefix of its `name` removed and its `namespace` set.
+        """Return `body`, the spec of a new object, with its `namespace` set and any prefix removed from its `name`.
 
-        The namespace comes from the name (``shop/web``), the body or the query, in this order. Without any, it is the
-        only namespace that the client may use, or `default`. Raises InvalidRequest if name and body contradict.
+        The namespace comes from the name (``shop/web``), the body or the query, in that order. If none gives one, it is
+        the only namespace that the client may use, or else `default`. Raises `InvalidRequest` if the name and the body
+        disagree.
         """
         prefix, name = split(body.name)
         in_body = bodies.decode(await self._read_body(), _BodyNamespace).namespace
@@ -281,34 +288,36 @@ class Call:
 
     @property
     def usual_namespace(self) -> str:
-        """The namespace of a new row for which the client names none."""
+        """The default namespace for a new object whose name and body give none."""
         if self._names is not None and self._names.namespace is not None:
             return self._names.namespace
         allowed = self.reach.namespaces
         return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
 
     async def place_replacement(self, body: N, variable: str, before: N | None) -> N:
-        """Return `body`, which replaces `before`, the row that the path's `variable` names, with key and namespace set.
+        """Return `body`, the replacement for the object `before`, with its key and namespace set.
 
-        If neither name nor body gives a namespace, the row keeps its own. Raises InvalidRequest if the names differ.
+        The path's `variable` names the object. If neither the name nor the body gives a namespace, the object keeps its
+        own. Raises `InvalidRequest` if the names in the path and the body differ.
         """
         key = self.path[variable]
         prefix, name = split(body.name)
         given = prefix or bodies.decode(await self._read_body(), _BodyNamespace).namespace
         if name != short(key):
             raise InvalidRequest(f"name: expected {short(key)!r}, as in the path, got {name!r}")
-        # A missing row is refused as such, wherever the client may change rows, and not for the body's namespace.
+        # For a missing object, use the path's namespace, so that the error is about the object and not about the body's
+        # namespace.
         namespace = (split(key)[0] if before is None else None) or given or (before or body).namespace
         return cast("N", replace(cast("Any", body), name=key, namespace=namespace))
 
     def resolve_key(self, table: str, name: str) -> str:
-        """Return the key of the row of `table` that the client means by `name`. Raises InvalidRequest, NotFound."""
+        """Resolve a client-supplied `name` to a row key in `table`. Raises `InvalidRequest` or `NotFound`."""
         if self._names is None:
             raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
         return self._names.key(self.committed_state, table, name)
 
     async def read_raw_body(self) -> bytes:
-        """Return the body as it was sent, for signatures."""
+        """Return the body exactly as it was sent, for verifying signatures."""
         return await self._read_body()
 
     async def has_body(self) -> bool:
@@ -316,10 +325,10 @@ class Call:
         return bool((await self._read_body()).strip())
 
     async def propose(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
-        """Propose `command` and return its outcome when this node has applied it.
+        """Propose `command`, and return its outcome once this node has applied it.
 
-        `about`: table and key of the row that If-Match refers to; by default the route's subject.
-        Raises the ApiError of a Refusal, and consensus.errors.Unavailable and OutcomeUnknown.
+        `about` is the table and key of the row that If-Match refers to; it defaults to the route's subject. Raises an
+        `ApiError` if the command is rejected, and may raise `consensus.errors.Unavailable` or `OutcomeUnknown`.
         """
         outcome = await self.submit(command, about=about)
         if isinstance(outcome, Refusal):
@@ -327,7 +336,7 @@ class Call:
         return outcome
 
     async def propose_together(self, *commands: AnyCommand) -> None:
-        """Propose commands that are applied all, or not at all. Raises as `propose` does."""
+        """Propose commands that are applied atomically. Raises the same errors as `propose`."""
         for command in commands:
             self._admit(command)
         outcome = await self.submit_batch([(self.origin_reach, command) for command in commands], target=self.target)
@@ -335,30 +344,34 @@ class Call:
             raise translate_refusal(outcome)
 
     async def confirm(self) -> None:
-        """Confirm the state before a `replicated` route has any effect other than `propose`. Raises Unavailable."""
+        """Confirm that the local state is current. Raises `Unavailable`.
+
+        The handler of a `replicated` route must call this before it has any side effect other than `propose`.
+        """
         if self.own_term is not None:
             await self.own_term.confirm()
 
     def depend_on(self, table: str, key: str) -> None:
-        """Declare that the command is derived from this row, or from its absence. Call it where the row is read.
+        """Declare that the command depends on this row, or on its absence. Call this where the row is read.
 
-        If the row changes before the commit, the command has no effect, and the handler runs again.
+        If the row changes before the commit, the command has no effect and the handler runs again.
         """
         if self.decision is None:
             return
-        # Premises are checked before the first command of a batch. A rehearsal has no base.
+        # Preconditions are checked before the first command of a batch. A dry run has no base state.
         state = self.decision.batch_base if self.is_batched else self.state
         if state is not None:
             self.decision.add_premise(state, table, key)
 
     def depend_on_name(self, table: str, namespace: str, name: str) -> None:
-        """As `depend_on`, for a row that may have no key yet."""
+        """Like `depend_on`, but identify the row by namespace and name, since it may have no key yet."""
         self.depend_on(table, find_or_make_key(map_namespaces(self.state, table), namespace, name))
 
     def add_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
-        """Return the same request for a command that is refused unless `guard` holds.
+        """Return a copy of this request whose command is rejected unless `guard` holds.
 
-        `is_first`: whether it is the first one, which the Idempotency-Key is for.
+        `is_first` says whether this is the request's first command, which is the only one that the Idempotency-Key
+        applies to.
         """
         call = copy.copy(self)
         call._own_guard = guard
@@ -367,7 +380,7 @@ class Call:
         return call
 
     def follow_up(self) -> Call:
-        """Return the same request for a further command, to which its Idempotency-Key and If-Match do not apply."""
+        """Return a copy of this request for an additional command, without the Idempotency-Key and If-Match headers."""
         call = copy.copy(self)
         call.headers = {
             name: text for name, text in self.headers.items() if name not in ("idempotency-key", "if-match")
@@ -380,14 +393,17 @@ class Call:
         return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
 
     async def rehearse(self, *commands: AnyCommand) -> None:
-        """Raise the ApiError that proposing `commands` would, and change nothing."""
+        """Dry-run `commands`: raise the `ApiError` that proposing them would raise, but change nothing."""
         for command in commands:
             self._admit(command)
         if refusal := await self.predict_refusal([(self.origin_reach, command) for command in commands]):
             raise translate_refusal(refusal)
 
     async def predict_refusal(self, parts: Sequence[tuple[OriginReach | None, AnyCommand]]) -> Refusal | None:
-        """Apply admitted commands, each within its reach, to a draft of the state."""
+        """Apply the commands to a scratch copy of the state, and return the rejection, if any.
+
+        The commands must have passed admission. Each is paired with the namespaces that it may affect.
+        """
         command, reach = Batch(commands=[command for _, command in parts]), tuple(reach for reach, _ in parts)
         self.image_warnings += await image_checks.check(self.deps, self.state, reach, command)
         origin = Origin(
@@ -398,7 +414,7 @@ class Call:
         )
         entry = Entry(id=CommandId("dry-run", 1), time_s=self.now_s, command=command, origin=origin)
         steps = apply_entry(Draft(self.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
-        # In a thread, because hundreds of commands take longer than the event loop may be held.
+        # In a thread, because hundreds of commands would block the event loop for too long.
         _, outcome = await trio.to_thread.run_sync(run_steps, steps)
         return outcome if isinstance(outcome, Refusal) else None
 
@@ -415,9 +431,10 @@ class Call:
             self.warnings += admit_references(self.state, self.reach, command, self.deps.secret_values.open)
 
     async def submit_batch(self, parts: Sequence[tuple[OriginReach | None, AnyCommand]], *, target: str) -> AnyOutcome:
-        """Propose as one entry the commands that the calls of an atomic batch have submitted.
+        """Propose the commands of an atomic batch as one log entry.
 
-        `submit` has admitted each of them, in the state before it. `target` is for the audit log.
+        `submit` has already run the admission checks for each command, against the state that precedes it. `target` is
+        recorded in the audit log.
         """
         command = Batch(commands=[command for _, command in parts])
         reach = tuple(reach for reach, _ in parts)
@@ -450,13 +467,13 @@ class Call:
         return Author(self.identity, self.reach, self.writes_record)
 
     def limit(self, limit: InputLimit) -> None:
-        """Limit the rights of all operations that the request makes from now on."""
+        """Restrict the permissions of all further operations of this request."""
         if limit not in self.identity.input_limits:
             self._identity = replace(self.identity, input_limits=(*self.identity.input_limits, limit))
 
     @property
     def origin_reach(self) -> OriginReach | None:
-        """`reach` in the form that the log entry of a command has; None if it is unlimited."""
+        """The permitted namespaces (`reach`) in the form stored in a log entry, or None if they are unlimited."""
         namespaces = self.reach.namespaces
         return None if namespaces is None else OriginReach(self.route.permission, tuple(sorted(namespaces)))
 
@@ -487,7 +504,7 @@ class Call:
 
     @property
     def is_repeated(self) -> bool:
-        """Whether the cluster has accepted a request of this user with this Idempotency-Key before."""
+        """Whether the cluster has already accepted a request from this user with this Idempotency-Key."""
         key = self.idempotency_key
         return key is not None and scope_key(self.identity.user_id, key) in self.state.once
 
@@ -498,7 +515,7 @@ class Call:
         return Once(key, await self.compute_fingerprint(), b"" if self.attempt is None else self.attempt.context)
 
     async def compute_fingerprint(self) -> str:
-        """Return a digest of the method, the target and the body, unless that is an upload."""
+        """Return a digest of the request's method, target and body. The body of an upload is excluded."""
         if self._fingerprint:
             return self._fingerprint
         body = b"" if self.route.upload else await self._read_body()
@@ -520,18 +537,19 @@ class Call:
 
     @property
     def is_batched(self) -> bool:
-        """Whether the request is an operation of an atomic batch, or a rehearsal."""
+        """Whether the request is an operation of an atomic batch, or of a dry run."""
         return self._propose is not None
 
     @property
     def is_rebuilt(self) -> bool:
-        """Whether the request's command is committed already, and only its lost response is being rebuilt."""
+        """Whether the request's command is already committed, and only its lost response is being rebuilt."""
         return self.attempt is not None and self.attempt.committed is not None
 
     def begin_external_step(self, what: str) -> bool:
-        """Check the request before a step outside the log, in a handler that then proposes its one command.
+        """Check preconditions before a handler causes a side effect outside the Raft log and then proposes its command.
 
-        Returns False if that command is committed already, and only the response is being rebuilt. Raises ApiError.
+        Return False if the command is already committed and only the response is being rebuilt, so that the side effect
+        must be skipped. Raises `ApiError`.
         """
         if self._propose is not None:
             raise InvalidRequest(f"{what} cannot be part of an atomic batch")
@@ -553,12 +571,12 @@ class Call:
         return ReadContext(self.deps, self.identity, self.committed_state)
 
     def require(self, namespace: str) -> None:
-        """Check the permission for an action in `namespace` that proposes no command. Raises PermissionDenied."""
+        """Check the permission in `namespace` for an action that proposes no command. Raises `PermissionDenied`."""
         if not self.reach.holds(namespace):
             self.identity.authorise_in(self.route.need, namespace)
 
     def note(self, message: str = "", *, outcome: str = "done") -> None:
-        """Add an action that proposes no command to the audit log."""
+        """Write an audit log record for an action that proposes no command."""
         self.services.journal.note_request(
             self.identity,
             address=self.address,
@@ -578,7 +596,7 @@ class Call:
         return self.route.listing
 
     def read_list_request(self) -> lists.Request:
-        """Return what the query asks of the route's list. Raises InvalidRequest."""
+        """Parse the list options (filters, sorting and paging) from the query. Raises `InvalidRequest`."""
         # The route's own parameters are for its handler, and are no filters.
         query = self.query.omit(self.route.parameters)
         return lists.read(query, self._listing, Selector(self.state, self.reach, self.query.text(NAMESPACE.name)))
@@ -586,8 +604,9 @@ class Call:
     async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Response:
         """Convert `sources` with `show`, and return the page that the query selects.
 
-        The conversion runs in slices, so that other requests are not delayed. Without filters and sorting, only the
-        requested page is converted. `sources` must not change meanwhile, so they come from a single State.
+        The conversion yields to the event loop regularly, so that other requests are not delayed. Without filters or
+        sorting, only the requested page is converted. `sources` must not change in the meantime, so take them from a
+        single `State`.
         """
         request = self.read_list_request()
         if self.route.place is None and not self.reach.everywhere:
@@ -595,7 +614,9 @@ class Call:
         return await self.make_page(sources, show, request)
 
     async def make_page(self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.Request) -> Response:
-        """Return a page as `paginate` does, of `sources` that the client may all see."""
+        """Return a page like `paginate`, but without permission filtering: the client must be allowed to see all
+        `sources`.
+        """
         listing, total = self._listing, len(sources)
         if request.as_they_come:
             sources = request.select_page(sources)
@@ -615,7 +636,9 @@ class Call:
 
 
 def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:
-    """Raise InvalidRequest if there are `problems`, which are pairs of a field's path and the expected value."""
+    """Raise `InvalidRequest` if there are any `problems`. Each is a field's path and a description of what is
+    expected.
+    """
     lines = [f"{path}: {expected}" for path, expected in problems]
     if lines:
         raise InvalidRequest("; ".join(lines))

@@ -1,8 +1,9 @@
-"""Ties a write to the state on which its handler decided, and its response to the state that it left.
+"""Optimistic concurrency for API writes: ties a write to the rows that its handler read.
 
 Other writes can commit between a handler's read and its commit. Most commands are unaffected, because the state machine
-evaluates them. A handler that derives its command from a row declares that row as a premise (`Call.depend_on`). If a
-premise has changed, the command has no effect, and `handling.decide` decides the request again.
+evaluates them when it applies them. A handler that derives its command from a row declares that row as a premise
+(`Call.depend_on`). If a premise has changed, the command has no effect, and `handling.decide` runs the handler again.
+The response describes the state right after the commit.
 """
 
 from __future__ import annotations
@@ -23,10 +24,12 @@ from consensus.store.state import State
 
 
 class Decision(Struct):
-    """One run of a handler that commits at most once. The operations of an atomic batch share it.
+    """The premises and result of one run of a handler that commits at most once.
+
+    The operations of an atomic batch share one instance.
 
     Attributes:
-        premises: by table and key.
+        premises: the rows that must be unchanged at commit time, by table and key.
         batch_base: the state from which the operations of an atomic batch are being prepared.
         after: the state right after the commit.
     """
@@ -44,12 +47,14 @@ class Decision(Struct):
             self.batch_base = None
 
     def add_premise(self, state: State, table: str, key: str) -> None:
-        """Record the row as it is in `state`, unless the handler has read it before."""
+        """Record the row's version in `state` as a premise, unless the handler has read it before."""
         if (table, key) not in self.premises:
             self.premises[table, key] = make_premise(state, table, key)
 
     def bind(self, origin: Origin, feature_level: int) -> Origin:
-        """Return `origin` with the premises. Before level 8, an entry has room for only one existing row."""
+        """Return `origin` with the premises attached. Below feature level 8, an entry can guard only one existing
+        row.
+        """
         if not self.premises:
             return origin
         if feature_level >= PREMISES:
@@ -58,7 +63,7 @@ class Decision(Struct):
         return replace(origin, guard=origin.guard or first)
 
     def conclude(self, committed: Committed) -> None:
-        """Record the result of the proposal. Raises Overtaken if it was refused after a premise had changed."""
+        """Record the result of the proposal. Raises `Overtaken` if it was rejected and a premise had changed."""
         premises = self.premises.values()
         if not isinstance(committed.outcome, Refusal):
             self.after, self.premises = committed.state, {}

@@ -1,4 +1,4 @@
-"""The steps from request to reply: rate limits, authentication, authorisation, parameters, handler, reply."""
+"""The API request pipeline: rate limits, authentication, authorisation, parameters, handler and response."""
 
 from __future__ import annotations
 
@@ -48,11 +48,11 @@ BARRIER_PAUSE_S = 0.1
 
 
 class _AccessChanged(Exception):
-    """The credentials or the permissions of a request have changed while it waited."""
+    """A request's credentials or permissions changed while it was waiting."""
 
 
 class Caller:
-    """The client's IP address, and the rest of its rate limit once a request was counted."""
+    """The client of a request: its IP address and, once the request is counted, its remaining rate limit."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -61,7 +61,7 @@ class Caller:
 
 
 class Dispatcher(Struct, frozen=True):
-    """The steps that every request goes through."""
+    """Runs each API request through the pipeline."""
 
     services: Services
 
@@ -72,14 +72,17 @@ class Dispatcher(Struct, frozen=True):
         caller.address_cost = cost
 
     def admit_client(self, caller: Caller, use: Use) -> None:
-        """Move an authenticated request of a bundled client to the larger budget of its address. Raises RateLimited."""
+        """Move an authenticated request from one of Hivemind's own clients to the larger per-address rate limit.
+
+        Raises `RateLimited`.
+        """
         cost, caller.address_cost = caller.address_cost, 0
         now_s = self.services.deps.now_s()
         caller.budget = self.services.limits.move_to_client_budget(caller.address, use, now_s, cost=cost)
         enforce(caller.budget, use, "address")
 
     def require_fit(self) -> None:
-        """Raise Unavailable while this node must not answer from its replica."""
+        """Raise `Unavailable` while this node's state must not be used to serve requests."""
         reason = self.services.deps.cluster.unfit
         if reason is not None:
             raise Unavailable(reason)
@@ -93,9 +96,9 @@ class Dispatcher(Struct, frozen=True):
     async def dispatch(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
     ) -> Reply:
-        """Run a request through all steps, and return its reply.
+        """Run a request through the whole pipeline, and return the reply.
 
-        `free`: whether the request counts for no rate limit of its user.
+        If `free` is set, the request does not count against its user's rate limit.
         """
         if not route.reads:
             if (term := OwnTerm.begin(self.services.deps, self.services.catch_up, route)) is not None:
@@ -114,7 +117,9 @@ class Dispatcher(Struct, frozen=True):
                 return await self._dispatch_once(request, caller, route, path, free=free)
 
     async def _prepare_write(self, request: Request, route: Route[Call], address: str) -> None:
-        """Confirm the replica before anything is decided on it, including authentication. Raises Unavailable."""
+        """Confirm that the local state is current before a write uses it, even to authenticate. Raises
+        `Unavailable`.
+        """
         if route.name in LEADERLESS_ROUTES:
             await self.services.catch_up.prepare_leaderless()
             return
@@ -126,7 +131,7 @@ class Dispatcher(Struct, frozen=True):
 
     @contextmanager
     def _mark_unconfirmed(self) -> Iterator[None]:
-        """Add to the message of a NotFound that it comes from a stale replica, if it does."""
+        """Add a note to the message of a `NotFound` raised in the block if the local state may be stale."""
         try:
             yield
         except NotFound as error:
@@ -136,7 +141,7 @@ class Dispatcher(Struct, frozen=True):
 
     @contextmanager
     def _explain_quorum_loss(self) -> Iterator[None]:
-        """Add the missing voters and the next step to an error that is due to the lack of a leader."""
+        """If an error in the block is due to a lost quorum, add the missing voters and advice to its message."""
         try:
             yield
         except (Unavailable, OutcomeUnknown) as error:
@@ -210,7 +215,8 @@ class Dispatcher(Struct, frozen=True):
         try:
             return await self._respond(call)
         except (Conflict, InvalidRequest, NotFound):
-            # The query may name rows, too, and the parts of a row, such as the runs of a job, may be newer than it.
+            # Retry on a newer state, since the query may also name rows, and a row's children, such as a job's runs,
+            # may be newer than the row.
             if not route.reads or identity is None or _lacks(state, route.place, path):
                 raise
             if await self.services.catch_up.find_newer(state) is None:
@@ -227,9 +233,9 @@ class Dispatcher(Struct, frozen=True):
         target: str,
         address: str,
     ) -> tuple[Mapping[str, str], Reach]:
-        """Authorise a request as `authorise` does. Before a read is refused, the replica catches up.
+        """Authorise a request like `authorise`, but catch up with the leader before rejecting a read.
 
-        Raises _AccessChanged if the client has other rights after that.
+        Raises `_AccessChanged` if the client's permissions are different after catching up.
         """
         if route.reads:
             state = self.services.deps.replica.state
@@ -264,9 +270,9 @@ class Dispatcher(Struct, frozen=True):
             return _add_warnings(await run_handler(call), call.warnings)
 
     async def _run_read(self, call: Call) -> Response | Raw | Stream:
-        """Return the result of a read.
+        """Run the handler of a read, and return its result.
 
-        If it depends on the State alone (`Route.of_state`), it is cached for that State.
+        If the result depends only on the cluster state (`Route.of_state`), it is cached for that state.
         """
         if not call.route.of_state:
             response = await run_handler(call)
@@ -283,7 +289,9 @@ class Dispatcher(Struct, frozen=True):
         return known
 
     async def _confirm(self) -> None:
-        """Wait until the replica is up to date. Raises Unavailable if no leader confirms that in `leader_wait_s`."""
+        """Wait until the local state is current. Raises `Unavailable` if no leader confirms it within
+        `leader_wait_s`.
+        """
         deps = self.services.deps
         deadline_s = trio.current_time() + deps.settings.leader_wait_s
         while True:
@@ -296,8 +304,7 @@ class Dispatcher(Struct, frozen=True):
             await trio.sleep(BARRIER_PAUSE_S)
 
     def make_headers(self, caller: Caller | None) -> dict[str, str]:
-        """Return the headers of every reply: the leader, this node's log index, and the rest of the caller's rate
-        limit."""
+        """Return the headers of every reply: the leader, this node's log index, and the remaining rate limit."""
         deps = self.services.deps
         cluster = deps.cluster
         common = {"X-Hivemind-Leader": cluster.leader_id or "", INDEX: str(deps.replica.index)}
@@ -331,10 +338,10 @@ def _add_warnings(answer: Response | Raw | Stream, warnings: Sequence[str]) -> R
 
 
 def take_namespace(route: Route[Call], query: Query) -> str | None:
-    """Remove the namespace for the names in a request from `query` and return it.
+    """Remove and return the `namespace` query parameter, which scopes the names in the request.
 
-    None for routes that take none, such as lists: there the parameter stays in `query` as a filter.
-    Raises InvalidRequest.
+    Return None for routes that do not take one, such as lists, where the parameter stays in `query` as a filter. Raises
+    `InvalidRequest`.
     """
     namespace = query.take(NAMESPACE.name) if route.takes_namespace else None
     # Writes that read the parameter themselves create something in that namespace.
@@ -345,8 +352,7 @@ def take_namespace(route: Route[Call], query: Query) -> str | None:
 
 
 def format_target(path: str, namespace: str | None) -> str:
-    """Return the target of a request in the audit log: the `path` below ``/api`` and the namespace that the client
-    gave."""
+    """Format a request's target for the audit log: its `path` relative to ``/api``, plus any namespace given."""
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
 
 
@@ -357,29 +363,32 @@ def _lacks(state: State, place: Subject | None, path: Mapping[str, str]) -> bool
 def authorise(
     services: Services, names: Names, route: _Operation, *, path: Mapping[str, str], target: str, address: str
 ) -> tuple[Mapping[str, str], Reach]:
-    """Resolve the names in `path` to keys, and check the client's permission.
+    """Resolve the names in `path` to row keys, and check the client's permission.
 
-    Returns the variables with keys, and the namespaces in which the client may perform the operation.
+    Returns the resolved path variables, and the namespaces in which the client may perform the operation.
 
     Raises:
-        PermissionDenied: the client may not perform the operation at all, or not in the namespace of the row that the
-            path names, although it may see that row.
+        PermissionDenied: the client may not perform the operation at all, or may see the named row but not perform the
+            operation in its namespace.
         InvalidRequest: a name in the path exists in several namespaces.
-        NotFound: the client may not see the row that the path names, or the row that an id names is not in the
-            namespace that the client gave.
+        NotFound: the client may not see the named row, or a row named by id is not in the namespace that the client
+            gave.
     """
     with _audit_refusals(services, names, route, target=target, address=address):
         return _check_permission(services.deps.replica.state, names, route, path)
 
 
 def authorise_call(call: Call, names: Names, path: Mapping[str, str]) -> None:
-    """Do what `authorise` does in the state of `call`, and set its path and reach."""
+    """Authorise `call` against its own state like `authorise`, and set its resolved path and permitted namespaces."""
     with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
         call.path, call.reach = _check_permission(call.committed_state, names, call.route, path)
 
 
 def make_keyed_write(call: Call, names: Names, handle: Callable[[], Awaitable[Response | Raw | Stream]]) -> KeyedWrite:
-    """Prepare a call whose path is not resolved yet. Raises PermissionDenied if no namespace allows the operation."""
+    """Build the idempotent write for a call whose path is not resolved yet.
+
+    Raises `PermissionDenied` if the user may not perform the operation in any namespace.
+    """
     with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
         call.identity.require_enrolled(call.route.name)
         call.identity.authorise(call.route.need)
@@ -389,7 +398,7 @@ def make_keyed_write(call: Call, names: Names, handle: Callable[[], Awaitable[Re
 def _check_permission(
     state: State, names: Names, route: _Operation, path: Mapping[str, str]
 ) -> tuple[Mapping[str, str], Reach]:
-    """Return `authorise` without the audit log."""
+    """Do the same as `authorise`, but without writing to the audit log."""
     place, identity = route.place, names.identity
     identity.require_enrolled(route.name)
     reach = identity.authorise(route.need)
@@ -411,10 +420,9 @@ def _check_permission(
 def _audit_refusals(
     services: Services, names: Names, route: _Operation, *, target: str, address: str
 ) -> Iterator[None]:
-    """Record refusals in the audit log.
+    """Record in the audit log any authorisation failure raised in the block.
 
-    The audit log gets a record of refusals, but none of reads that find nothing: whether it grows must not depend on
-    rows that the client may not see.
+    Reads that find nothing are not recorded, because the log's growth must not reveal rows that the client may not see.
     """
     try:
         yield
@@ -433,7 +441,7 @@ def _audit_refusals(
 
 
 def read_query(route: Route[Call], query: Query) -> Query:
-    """Return `query`, without changes. Raises InvalidRequest if it has parameters that `route` does not take."""
+    """Return `query` unchanged. Raises `InvalidRequest` if it has parameters that `route` does not accept."""
     if route.listing is None:
         known = (*route.parameters, NAMESPACE) if route.takes_namespace else route.parameters
         known += (listing.FIELDS,) if route.selects_fields else ()
@@ -442,7 +450,10 @@ def read_query(route: Route[Call], query: Query) -> Query:
 
 
 async def run_handler(call: Call) -> Response | Raw | Stream:
-    """Run the route's handler, and apply the parameter `fields` to a single object. Lists apply it to their items."""
+    """Run the route's handler, and apply the `fields` parameter to a single-object result.
+
+    Lists apply that parameter to their items themselves.
+    """
     route = call.route
     fields = listing.read_fields(call.query, route.answer) if route.selects_fields else None
     response = await decide(call)
@@ -452,7 +463,7 @@ async def run_handler(call: Call) -> Response | Raw | Stream:
 
 
 async def render(answer: Response | Raw | Stream, call: Call) -> Reply:
-    """Return the reply for `answer`, the result of the handler of `call`: with an ETag, and compressed if that pays."""
+    """Convert a handler's result into an HTTP reply, with an ETag for reads and compression where worthwhile."""
     if isinstance(answer, Stream):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         if answer.content_type == "application/octet-stream":

@@ -1,4 +1,4 @@
-"""Runs a request's handler, and runs it again if a concurrent write has overtaken it (see decision.py)."""
+"""Runs a request's handler, and retries it if a concurrent write changed the rows it read (see decision.py)."""
 
 from __future__ import annotations
 
@@ -20,8 +20,11 @@ MAX_BACKOFF_S = 0.25
 
 
 async def decide(call: Call) -> Response | Raw | Stream:
-    """Return the handler's result. Raises its errors, and Unavailable if other writes keep overtaking it."""
-    # An atomic batch is decided again as a whole.
+    """Run the handler, retrying after write conflicts, and return its result.
+
+    Raises the handler's errors, or `Unavailable` if the conflicts persist.
+    """
+    # An atomic batch is retried as a whole.
     if call.is_batched or not commits_once(call.route):
         return await call.route.handler(call)
     result = await _run_once(call)
@@ -29,7 +32,7 @@ async def decide(call: Call) -> Response | Raw | Stream:
     while result is None:
         if trio.current_time() >= deadline_s:
             raise Unavailable("other requests keep changing the same object; nothing was done, so try again")
-        # Without a random pause, all losers would collide again, and those at the leader would always win.
+        # Without jitter, all losers would collide again, and those on the leader would always win.
         await trio.sleep(random.uniform(0, backoff_s))
         backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
         # A lost response is rebuilt in one run, which must draw the same random values as this one.
@@ -40,7 +43,7 @@ async def decide(call: Call) -> Response | Raw | Stream:
 
 
 async def _run_once(call: Call) -> Response | Raw | Stream | None:
-    """Run the handler once. Return None if it was overtaken, and so has changed nothing."""
+    """Run the handler once. Return None if it lost a write conflict, and so changed nothing."""
     warnings, image_warnings = len(call.warnings), len(call.image_warnings)
     call.decision = Decision()
     try:

@@ -1,10 +1,11 @@
-"""Gives a retry with the same Idempotency-Key the first successful response, at any node.
+"""Idempotent API writes: a retry with the same Idempotency-Key gets the first successful response, on any node.
 
-The log applies only one command for a key (consensus/apply/origin.py). The response exists only after that commit, and
-is replicated a moment later. If its node dies in between, the node of the retry rebuilds it: the handler runs on the
-states before and after the commit, with the same random values, and gets the recorded outcome instead of proposing.
+The state machine applies only one command per key (consensus/apply/origin.py). The response exists only after that
+commit, and is replicated a moment later. If its node dies in between, the node that receives the retry rebuilds the
+response: it runs the handler on the states before and after the commit, with the same random values, and gives it the
+recorded outcome instead of proposing again.
 
-A handler with effects outside the log must not run twice, so its node claims the key first.
+A handler with side effects outside the Raft log must not run twice, so its node first claims the key.
 """
 
 from __future__ import annotations
@@ -48,12 +49,15 @@ MAX_STORED_BYTES = 256 * 1024
 RESPONSE_WAIT_S = 1.0
 """How long a retry waits for the response to a committed command before it rebuilds it."""
 CLAIM_WAIT_S = 20.0
-"""How long a retry waits for an attempt at another node; less than the timeout of the clients."""
+"""How long a retry waits for an attempt on another node. This is shorter than the clients' timeout."""
 LEADER_WAIT_S = 2.0
 
 
 def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
-    """Return whether a request is a `KeyedWrite`. Until all nodes store responses, only the log checks keys."""
+    """Return whether a request must run as a `KeyedWrite`.
+
+    Until all nodes can store responses, only the state machine checks idempotency keys.
+    """
     return (
         "idempotency-key" in headers
         and classify_effects(route) is not Effects.UNTRACKED
@@ -62,11 +66,11 @@ def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bo
 
 
 class KeyedWrite:
-    """A write with an Idempotency-Key, from a user who may perform the operation in some namespace.
+    """A write request with an Idempotency-Key, from a user who may perform the operation in some namespace.
 
     Args:
-        authorise: resolves the path of `call` in its state and checks the permission there. A replay does without it,
-            because the first request may have deleted what the path names.
+        authorise: resolves the path of `call` and checks the permission. A replay skips this, because the first request
+            may have deleted the object that the path names.
         handle: runs the handler.
     """
 
@@ -84,7 +88,7 @@ class KeyedWrite:
             call.pieces = self._upload = _HashedUpload(call.pieces)
 
     async def respond(self) -> Raw:
-        """Return the first successful response. Raises ApiError, and whatever the handler raises."""
+        """Run the request or replay its first successful response. Raises `ApiError`, and the handler's errors."""
         self._fingerprint = await self._call.compute_fingerprint()
         async with self._store.lock(self._key):
             while (response := await self._try()) is None:
@@ -92,7 +96,7 @@ class KeyedWrite:
         return response
 
     async def _try(self) -> Raw | None:
-        """Return the response, or None if another attempt has got ahead of this one."""
+        """Return the response, or None to try again because another attempt with the same key got ahead."""
         self._call.attempt = None
         row, committed = self._store.find(self._key), self._find_commit()
         if row is not None:
@@ -171,7 +175,10 @@ class KeyedWrite:
         return response
 
     async def _claim(self, claim: StoredResponse, abandoned: StoredResponse | None) -> bool:
-        """Return whether the handler may run. It may if the log is unavailable, which pruning images can repair."""
+        """Claim the key in the Raft log, and return whether the handler may run.
+
+        It may also run if the log is unavailable, because a request such as pruning images can repair that.
+        """
         if self._deps.cluster.leader_id is None and abandoned is None:
             return True
         try:
@@ -248,7 +255,10 @@ class KeyedWrite:
         return is_foreign or self._store.find(self._key) is not None
 
     async def _confirm_state(self) -> None:
-        """Raise Unavailable if this node may have missed the first attempt, which a refusal would report as failed."""
+        """Raise `Unavailable` unless the local state is confirmed to be current.
+
+        A stale node may have missed a successful first attempt, and rejecting the retry would report that as a failure.
+        """
         with trio.move_on_after(LEADER_WAIT_S):
             await self._deps.cluster.read_barrier()
             return
@@ -259,7 +269,7 @@ class KeyedWrite:
         return "" if node is None else node.boot_id
 
     def _is_held(self, claim: StoredResponse) -> bool:
-        """Return whether another node may still run the request. At this node, the lock rules that out."""
+        """Return whether another node may still be running the request. On this node, the lock rules that out."""
         if claim.node_id == self._deps.cluster.node_id or claim.boot_id != self._find_boot_id(claim.node_id):
             return False
         member = self._deps.cluster.members().get(claim.node_id)
@@ -274,7 +284,7 @@ class KeyedWrite:
         raise Unavailable(f"the first request with this Idempotency-Key is still running at node {claim.node_id}")
 
     async def _wait_for_row(self, seen: StoredResponse | None) -> bool:
-        """Return whether the key's row changes within `RESPONSE_WAIT_S`."""
+        """Wait up to `RESPONSE_WAIT_S` for the key's stored response to change, and return whether it did."""
         with trio.move_on_after(RESPONSE_WAIT_S):
             await self._deps.replica.watch.wait_until(lambda: self._store.find(self._key) != seen)
             return True
@@ -282,7 +292,7 @@ class KeyedWrite:
 
 
 class _HashedUpload:
-    """Passes on the pieces of an upload, and computes their digest."""
+    """Wraps the chunks of an upload, and computes their digest as they are read."""
 
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces = pieces
@@ -297,7 +307,7 @@ class _HashedUpload:
         return piece
 
     async def finish(self) -> bytes:
-        """Read the remaining pieces, and return the digest of all."""
+        """Read the remaining chunks, and return the digest of the whole upload."""
         async for _ in self:
             pass
         return self._hash.digest()

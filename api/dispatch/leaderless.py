@@ -1,7 +1,8 @@
-"""The requests other than GET that work without a leader. All others need confirmed state, or get 503.
+"""Lists the non-GET API requests that work without a Raft leader.
 
-Nothing listed here may propose a command that it has derived from the replica. WebSockets (exec, port forwarding and
-subscriptions) and registry pulls need no leader either; a request over a WebSocket is dispatched like any other.
+All other writes need a state confirmed by the leader, or get 503. No route listed here may propose a command that it
+derived from the local state. WebSockets (exec, port forwarding and subscriptions) and registry pulls also need no
+leader; a request sent over a WebSocket is dispatched like any other.
 """
 
 from __future__ import annotations
@@ -96,7 +97,8 @@ async def is_dry_run(route: Route[Any], query: Query, read_body: Callable[[], Aw
 async def is_exempt(services: Services, route: Route[Any], request: Request, address: str) -> bool:
     """Return whether a request works without a leader although its route is not listed.
 
-    That applies to a dry run, a retry whose result this node has, and a batch whose operations need no leader.
+    This applies to a dry run, to a retry whose result this node already has, and to a batch whose operations all work
+    without a leader.
     """
     try:
         # First, so that the body of an unauthenticated request is not read.

@@ -1,6 +1,7 @@
-"""The routes that list a noun and get one of its rows. They need the noun's permission, as its GraphQL fields do.
+"""Builds the generic API routes that list the objects of a resource type (a `Noun`) and get a single object.
 
-`operation` is the id in the OpenAPI document, such as ``apps.list_apps``, from which the clients name their methods.
+The routes require the resource type's permission, as its GraphQL fields do. `operation` is the OpenAPI operation id,
+such as ``apps.list_apps``, from which the generated clients name their methods.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
 
 
 def make_list_route(noun: Noun, path: str, operation: str, description: str, *, of_state: bool = False) -> Route[Call]:
-    """Return the route that responds with the page of the noun's list that the query selects."""
+    """Build the route that lists a resource type's objects, with filtering and pagination."""
 
     async def list_rows(call: Call) -> Response:
         context = call.read_context
@@ -40,9 +41,9 @@ def make_list_route(noun: Noun, path: str, operation: str, description: str, *, 
 
 
 async def list_page(call: Call, noun: Noun, context: ReadContext, show: Callable[[str], Struct]) -> Response:
-    """Return the page of the noun's list that the query selects. `show` converts a key to its item.
+    """Return the page of a resource type's list that the query selects. `show` converts a key to a list item.
 
-    Rows outside the page are converted only for a sorting, or for a filter that is not about their namespace.
+    Rows outside the page are converted only if the query sorts, or filters on something other than the namespace.
     """
     state, table = context.state, TABLES.get(noun.table)
     if table is None or table.namespace is None or noun.order is not None or noun.visible is not None:
@@ -63,7 +64,7 @@ async def list_page(call: Call, noun: Noun, context: ReadContext, show: Callable
 def _find_candidates(
     state: State, noun: Noun, request: Request, namespaces: frozenset[str] | None
 ) -> Iterable[str] | None:
-    """Return keys, among which are those of all rows that pass the filters; None if no filter has an index."""
+    """Use an index to return a superset of the keys that pass the filters, or None if no filter has an index."""
     for name in request.list_expected("name") if noun.table in NAMED_TABLES else ():
         if namespaces is None:
             return list_keys_by_name(state, noun.table, name)
@@ -79,7 +80,7 @@ def _find_candidates(
 def make_detail_route(
     noun: Noun, path: str, subject: Subject, operation: str, description: str, *, of_state: bool = False
 ) -> Route[Call]:
-    """Return the route that responds with the details of the row that the path names, or with NotFound."""
+    """Build the route that returns the details of the object named in the path, or raises `NotFound`."""
 
     async def get_row(call: Call) -> Response:
         context, key = call.read_context, call.path[subject.variable]

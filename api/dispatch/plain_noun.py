@@ -1,4 +1,7 @@
-"""Nouns whose rows are created, replaced and deleted as a whole. Their routes and CLI commands follow from the type."""
+"""Generates CRUD routes for simple resource types, whose objects are created, replaced and deleted as a whole.
+
+The API routes and the CLI commands are derived from the row type.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +27,15 @@ R = TypeVar("R", bound=Struct)
 
 
 class PlainNoun(Noun, frozen=True, kw_only=True):
-    """A noun with the routes of `make_plain_routes`, and with a CLI command group that calls them.
+    """A resource type with the CRUD routes of `make_plain_routes`, and a CLI command group that calls them.
 
     Attributes:
-        row: the type of the rows, and of the body that creates a row.
-        replacement: the type of the body that replaces a row. Its `name` is optional, because the path has it.
-        path: the path of the REST list.
+        row: the type of the stored rows, and of the request body that creates one.
+        replacement: the type of the request body that replaces a row. Its `name` is optional, because the path has it.
+        path: the REST path of the collection.
         about: the help text of the command group.
-        columns: header → field of the CLI table; ``containers.count`` is the length of the list `containers`.
-        has_own_commands: whether a file in `hivemind/cli` has the command group instead.
+        columns: maps each CLI table header to a field. ``containers.count`` means the length of the list `containers`.
+        has_own_commands: whether the command group is hand-written in `hivemind/cli` instead.
     """
 
     row: type[Struct]
@@ -44,12 +47,12 @@ class PlainNoun(Noun, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        """The field of a row that is its key: `name` or `id`."""
+        """The name of the row's key field: `name` or `id`."""
         return get_row_table(self.row).key
 
     @property
     def variable(self) -> str:
-        """The variable in the path of a single row, such as ``policy_name``."""
+        """The path variable that names a single object, such as ``policy_name``."""
         return f"{self.single.rpartition('_')[2]}_{self.key}"
 
     @property
@@ -58,12 +61,12 @@ class PlainNoun(Noun, frozen=True, kw_only=True):
 
     @property
     def many(self) -> str:
-        """As in "list the network policies"."""
+        """The plural for use in text, such as "network policies"."""
         return self.plural.replace("_", " ")
 
     @property
     def one(self) -> str:
-        """As in "create a network policy"."""
+        """The singular with its article for use in text, such as "a network policy"."""
         return f"{'an' if self.words[0] in 'aeiou' else 'a'} {self.words}"
 
 
@@ -77,11 +80,9 @@ def declare_plain_noun(
     listing: Listing | None = None,
     item: Callable[[ReadContext, R], Any] = lambda context, row: row,
 ) -> PlainNoun:
-    """Return the noun for the rows of type `row`.
+    """Declare a CRUD resource type for rows of type `row`.
 
-    `item` converts a row for clients; by default they get the row itself.
-
-    `plural`: by default the name of the table.
+    `item` converts a row for clients; by default they get the row itself. `plural` defaults to the table's name.
     """
     table = get_row_table(row).name
     plural = plural or table
@@ -118,11 +119,11 @@ def make_plain_routes(
     changes: Access = Access.OPERATE,
     check: Callable[[Call, Any], Awaitable[None]] | None = None,
 ) -> tuple[Route[Call], ...]:
-    """Return the routes that list, create, get, replace and delete rows.
+    """Build the routes that list, create, get, replace and delete objects of a resource type.
 
-    `creation` and `replacement` make the command from a row, `deletion` from a name. A row's optional method `problems`
-    reports invalid values that its type cannot exclude. `changes`: who may create, replace and delete rows.
-    `check`: awaited before a row is created or replaced; raises if it must not be.
+    `creation` and `replacement` build the Raft command from a row, and `deletion` from a name. A row's optional
+    `problems` method reports invalid values that its type cannot rule out. `changes` is the access level needed to
+    create, replace and delete. `check` is awaited before a row is created or replaced, and raises to reject it.
     """
     resource, variable, key = noun.permission.partition(":")[0], noun.variable, noun.key
 
@@ -157,7 +158,9 @@ def make_plain_routes(
     def route(
         method: str, verb: str, handler: Callable[[Call], Awaitable[Response]], text: str, **more: Any
     ) -> Route[Call]:
-        """Set the handler's module and docstring, which the OpenAPI document and the clients are generated from."""
+        """Build a route, setting the handler's module and docstring, from which OpenAPI and the clients are
+        generated.
+        """
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
         return Route(method=method, access=changes, permission=f"{resource}:{verb}", handler=handler, **more)
 
@@ -175,6 +178,6 @@ def make_plain_routes(
 
 
 def _refuse_problems(row: Struct) -> None:
-    """Check the values of a row. Raises InvalidRequest."""
+    """Raise `InvalidRequest` if the row's `problems` method reports invalid values."""
     if (problems := getattr(row, "problems", None)) is not None:
         refuse_problems(problems())

@@ -1,4 +1,4 @@
-"""The backup repository, for the handlers of requests."""
+"""Gives API handlers access to the backup repository."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ def _make_repositories(deps: Deps) -> Repositories:
 
 @contextmanager
 def use_repository(call: Call, access: RepositoryAccess | None = None) -> Iterator[Repository]:
-    """Yield a repository, by default the policy's. Its errors become Conflict, because the store has retried."""
+    """Yield a backup repository, by default that of the backup policy.
+
+    Store errors are raised as `Conflict`, because the store has already retried.
+    """
     try:
         with fail_fast():
             yield call.services.get_shared(_make_repositories).open(access)
@@ -35,7 +38,7 @@ def use_repository(call: Call, access: RepositoryAccess | None = None) -> Iterat
 
 
 async def check_backups(call: Call, stacks: list[str]) -> list[str]:
-    """Have the leader check the recovery points of stacks. Returns a warning unless `call.state` has all results."""
+    """Ask the leader to check the stacks' backups. Return a warning if `call.state` lacks the latest results."""
     stacks = [each for each in stacks if get_stack_backup(call.state, each).last is not None]
     problem = (explain_suspension(call.state) or await _request_check(call, stacks)) if stacks else ""
     return [f"the backup status has the last known results, because {problem}"] if problem else []

@@ -1,4 +1,4 @@
-"""What is stored about a request with an Idempotency-Key, its encryption, and who may get its response again."""
+"""The encrypted record of a request with an Idempotency-Key, and the checks on who may replay its response."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from consensus.store.tables import find_namespace
 
 OTHER_REQUEST = "the Idempotency-Key was used for another request"
 _ISSUE_CREDENTIALS = ("/auth/", "/cluster/token", "/cluster/join-tokens", "/batch")
-"""Prefixes of the routes whose responses may hold credentials, which could outlive those of the retry."""
+"""Path prefixes of routes whose responses may contain credentials, which could outlive the retry's own credentials."""
 _MANAGE_TENANT = Need(Access.ADMIN, "apps:update")
 
 
 class RequestContext(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A request and its sender. Later versions must be able to decode it.
+    """The stored description of an idempotent request and its sender. Later versions must be able to decode it.
 
     Attributes:
-        seed: of the request's random values (api/repeatable.py).
-        namespace: the only one that the request concerns, if its path says so.
-        upload_digest: of a streamed body, which the fingerprint cannot cover.
-        response: None until the request has succeeded, and if the response is too large to store.
+        seed: the seed of the request's random values (api/repeatable.py).
+        namespace: the only namespace that the request affects, if its path determines one.
+        upload_digest: the digest of a streamed body, which the fingerprint cannot cover.
+        response: None until the request has succeeded, or if the response is too large to store.
     """
 
     fingerprint: str
@@ -50,7 +50,7 @@ class RequestContext(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def make_context(call: Call, fingerprint: str) -> RequestContext:
-    """Describe an authorised request."""
+    """Build the context of an authorised request."""
     identity, place = call.identity, call.route.place
     namespace = call.path.get("stack_name")
     if place is not None and call.path[place.variable] in getattr(call.state, place.table):
@@ -73,11 +73,11 @@ def seal_context(deps: Deps, context: RequestContext) -> bytes:
 
 
 def open_context(call: Call, sealed: bytes, fingerprint: str) -> RequestContext:
-    """Return the context of the first request with the key of `call`.
+    """Decrypt the context of the first request with this key, and check that `call` may replay it.
 
     Raises:
-        Conflict: `call` is another request, or needs the credentials of the first one.
-        PermissionDenied: its sender lacks permissions that the first request had.
+        Conflict: `call` is a different request, or a replay requires the first request's credentials.
+        PermissionDenied: the sender lacks permissions that the first request had.
         Unavailable: this node cannot decrypt the context.
     """
     try:
@@ -103,13 +103,16 @@ def _has_credentials(call: Call, first: RequestContext) -> bool:
         return True
     if identity.key_id is not None or first.key_id is not None:
         return identity.key_id == first.key_id
-    # Confirming a second factor changes the version, and keeps the session.
+    # Confirming 2FA changes the credentials version, but keeps the session.
     is_same_session = bool(first.session_id) and identity.session_id == first.session_id
     return is_same_session or identity.credentials_version == first.credentials_version
 
 
 def _find_lost_permission(call: Call, first: RequestContext) -> Need | None:
-    """Compare all permissions, because a handler may have checked any of them, and a replay does not run it."""
+    """Return a permission that the first request had and this one lacks, or None.
+
+    All permissions are compared, because the handler may have checked any of them and a replay does not run it.
+    """
     if call.identity.grants == first.grants:
         return None
     scope = EVERYWHERE if first.namespace is None else Reach(frozenset({first.namespace}))

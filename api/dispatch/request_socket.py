@@ -1,16 +1,17 @@
-"""Requests over one WebSocket, which the dashboard uses for everything that it reads and changes.
+"""Multiplexes API requests over one WebSocket. The dashboard uses this for all reads and writes.
 
-A browser opens few connections to a server, and rate limits count its requests. Here a connection has up to
-MAX_REQUESTS at a time, and reads count for no limit. Every request takes the same steps as one of its own connection.
+A browser opens only a few connections to a server, and rate limits count its requests. On this WebSocket, up to
+`MAX_REQUESTS` requests run at a time, and reads do not count against any rate limit. Each request goes through the same
+pipeline as a normal HTTP request.
 
-The client sends ``{"id": 1, "method": "GET", "path": "/apps?limit=10"}``, with `body` for changes and `headers` by
-lowercase name, or ``{"id": 1, "cancel": true}``, which is always answered, with status 0.
+The client sends ``{"id": 1, "method": "GET", "path": "/apps?limit=10"}``, with `body` for writes and `headers` by
+lowercase name. To cancel a request, it sends ``{"id": 1, "cancel": true}``, which always gets a response with status 0.
 
-The node answers ``{"id": 1, "status": 200, "tag": …, "index": …, "body": …}``, where `body` is the JSON of the answer,
-`tag` its ETag and `index` that of `X-Hivemind-Index`. A stream comes as ``{"id": 1, "piece": "text"}``, and ends with
-``{"id": 1, "status": 200}``.
+The node responds with ``{"id": 1, "status": 200, "tag": …, "index": …, "body": …}``, where `body` is the JSON response,
+`tag` is its ETag and `index` is the value of `X-Hivemind-Index`. A streamed response arrives as ``{"id": 1, "piece":
+"text"}`` messages, and ends with ``{"id": 1, "status": 200}``.
 
-The first message, and another one after each change, is a `Greeting`.
+The node's first message is a `Greeting`, which it sends again whenever its contents change.
 """
 
 from __future__ import annotations
@@ -40,13 +41,14 @@ _PASSED_ON = ("if-none-match", "if-match", "idempotency-key", "accept")
 
 
 class Greeting(Struct, frozen=True, kw_only=True):
-    """What the dashboard knows about its user and the cluster.
+    """The information about the user and the cluster that the node pushes to the dashboard.
 
     Attributes:
-        operations: what the user may do, as ``GET /apps``, with the namespaces, or null for everywhere.
+        operations: the operations that the user may perform, such as ``GET /apps``, each with the permitted namespaces,
+            or null for all.
         servers: the URLs of all nodes.
-        must_enrol: whether the user must set up a second factor before anything else.
-        stale: whether the node has lost its leader, so that the page should move to another node.
+        must_enrol: whether the user must set up two-factor authentication before doing anything else.
+        stale: whether the node has lost its leader, so that the page should switch to another node.
     """
 
     user_id: str
@@ -73,7 +75,7 @@ _messages = msgspec.json.Decoder(_Message)
 
 
 class Conversation:
-    """The requests of one client. The server cancels `run` when the client disconnects."""
+    """Serves the requests on one client's WebSocket. The server cancels `run` when the client disconnects."""
 
     def __init__(
         self,
@@ -85,12 +87,12 @@ class Conversation:
         authorization: str,
         address: str,
     ) -> None:
-        """Prepare the conversation of an authorised WebSocket.
+        """Set up the session for an authorised WebSocket.
 
         Args:
-            sockets: the routes of WebSockets that the greeting names beside those of requests.
+            sockets: the WebSocket routes, which the greeting lists in addition to the HTTP routes.
             scope: the ASGI scope of the WebSocket.
-            authorization: the credentials of all requests, as in the header Authorization.
+            authorization: the credentials for all requests, in the format of the Authorization header.
         """
         self._socket = socket
         self._dispatcher = dispatcher
@@ -124,7 +126,7 @@ class Conversation:
         await self._socket.close(reason.code, reason.reason)
 
     async def _watch(self) -> CloseReason:
-        """Greet the client, again after each change, until the credentials end or the server shuts down."""
+        """Send the greeting whenever it changes, until the credentials become invalid or the server shuts down."""
         while True:
             try:
                 identity = await self._services.authenticator.identify(self._authorization, self._address)
@@ -226,7 +228,7 @@ class Conversation:
             async with reply.body as pieces:
                 async for piece in pieces:
                     await self._send(encode({"id": request_id, "piece": decoder.decode(piece)}))
-            # A stream that a shutdown has cut short stays pending, so that the page repeats it at another node.
+            # A stream cut short by a shutdown stays pending, so that the page repeats it on another node.
             if not self._services.closing.closed:
                 await self._send(encode({"id": request_id, "status": reply.status}))
             return

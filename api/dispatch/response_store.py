@@ -1,4 +1,7 @@
-"""Replicates the responses of requests with an Idempotency-Key, in batches, so that a write waits for one commit."""
+"""Replicates the responses to requests with an Idempotency-Key, so that any node can replay them.
+
+Responses are proposed in background batches, so that a write has to wait for only one commit.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ BATCH_BYTES = 64 * 1024
 
 
 class ResponseStore:
-    """The cluster's stored responses, and those of this node that `run` has yet to propose."""
+    """The cluster's stored responses, plus this node's responses that `run` has not proposed yet."""
 
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
@@ -32,7 +35,7 @@ class ResponseStore:
 
     @asynccontextmanager
     async def lock(self, key: str) -> AsyncIterator[None]:
-        """Run this node's requests with the same key one after the other."""
+        """Serialize this node's requests that have the same key."""
         while key in self._running:
             await self._running[key].wait()
         self._running[key] = trio.Event()
@@ -42,7 +45,7 @@ class ResponseStore:
             self._running.pop(key).set()
 
     def find(self, key: str) -> StoredResponse | None:
-        """Return the response for `key`, or else its claim."""
+        """Return the stored response for `key`, or else the claim of a request in progress, or None."""
         now_s = self._deps.now_s()
         stored = find_unexpired(self._deps.replica.state.responses, key, now_s)
         own = find_unexpired(self._waiting, key, now_s)
@@ -52,7 +55,7 @@ class ResponseStore:
         return self._waiting.get(claim.key) == claim
 
     def enqueue(self, row: StoredResponse) -> None:
-        """Store a response soon, or release a claim."""
+        """Queue a response to be stored, or a claim to be released."""
         if len(self._waiting) >= MAX_WAITING:
             del self._waiting[next(iter(self._waiting))]
             log.warning("stored_response_dropped")
@@ -80,7 +83,7 @@ class ResponseStore:
                 self._news = trio.Event()
 
     async def flush(self) -> None:
-        """Propose the rows that wait now. If the cluster cannot commit them, they wait for the next call."""
+        """Propose the queued rows. If the cluster cannot commit them, they stay queued for the next call."""
         rows = list(self._waiting.values())
         while rows:
             batch, size = [], 0

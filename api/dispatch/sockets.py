@@ -1,4 +1,4 @@
-"""The routes of WebSockets, and the checks before a WebSocket is accepted."""
+"""Defines WebSocket routes, and authenticates and authorises a WebSocket before it is accepted."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ TOKEN = Parameter("token", description="a token or an API key, for clients that 
 
 
 class SocketCall(Struct, frozen=True, kw_only=True):
-    """An authorised WebSocket, which the handler has yet to accept.
+    """An authorised WebSocket request, which the handler has not accepted yet.
 
     Attributes:
-        path: the path's variables; names of resources are replaced by the keys of their rows.
-        headers: by lowercase name.
+        path: the path variables, with resource names replaced by the keys of their rows.
+        headers: the request headers, by lowercase name.
         reach: the namespaces in which the client may perform the operation.
-        still_allowed: whether the credentials are still valid and allow as much as before.
+        still_allowed: returns whether the credentials are still valid and grant as much as before.
     """
 
     services: Services
@@ -50,7 +50,7 @@ class SocketCall(Struct, frozen=True, kw_only=True):
 
     @property
     def send_raw(self) -> Callable[[bytes], Awaitable[None]] | None:
-        """Writes encoded frames to the connection; None if the server does not support that, as in tests."""
+        """A function that writes pre-encoded frames, or None if the server does not support that, as in tests."""
         state = cast("dict[str, Any]", self.socket.scope.get("state") or {})
         send: Callable[[bytes], Awaitable[None]] | None = state.get(SEND_RAW)
         return send
@@ -60,7 +60,7 @@ class SocketRoute(Struct, frozen=True, kw_only=True):
     """The route of a WebSocket.
 
     Attributes:
-        path: below ``/api``.
+        path: the path relative to ``/api``.
         place: the row whose namespace determines the permission.
 
     The other attributes are as in `api.resources.route.Route`.

@@ -1,4 +1,4 @@
-"""Lets a request that replaces a volume's data wait for other operations, and makes them wait for it."""
+"""Mutual exclusion between a request that replaces a volume's data and other operations on that volume."""
 
 from __future__ import annotations
 
@@ -25,10 +25,11 @@ async def taking_volume(
     activity: Activity = Activity.VOLUME_RESTORE,
     replaces: bool = True,
 ) -> AsyncIterator[None]:
-    """Enter when it is the request's turn. `volume` is a key, and `node_id` gets the data. Raises ApiError.
+    """Wait for conflicting operations, and hold the volume's operation lock during the block. Raises `ApiError`.
 
-    Without `replaces`, the data goes to a new volume, so the request only keeps its node from leaving.
-    An atomic batch cannot wait, so the state machine refuses its command if there is a conflict.
+    `volume` is the volume's key, and `node_id` is the node that receives the data. If `replaces` is false, the data
+    goes to a new volume, so the lock only keeps that node from leaving the cluster. An atomic batch cannot wait, so the
+    state machine rejects its command if there is a conflict.
     """
     await call.confirm()
     if call.is_batched or call.is_rebuilt or volume not in call.state.volumes:

@@ -1,8 +1,8 @@
-"""Live cluster events for clients.
+"""Streams live cluster events to API clients.
 
-feed.py       the events for one client: filtered, from a position in the history, then live
+feed.py       one client's events: filtered, replayed from a position in the history, and then live
 frames.py     encodes each event once for all clients
 reference.py  the meaning and the fields of each event type
-sse.py        Server-Sent Events
-websocket.py  WebSockets
+sse.py        delivery as Server-Sent Events
+websocket.py  delivery over WebSockets
 """

@@ -1,4 +1,7 @@
-"""Events for one client: filtered, from the last one that the client has, then live. A feed holds only a position."""
+"""One client's feed of cluster events: filtered, resumed after the client's last event, and then live.
+
+A feed buffers no events. It holds only a position in the node's event history.
+"""
 
 from __future__ import annotations
 
@@ -26,15 +29,15 @@ _KINDS = frozenset(table.kind for table in TABLES.values() if table.kind)
 _NAMED: Mapping[str, tuple[str, ...]] = {
     TABLES[name].kind: WORKLOADS if name in WORKLOADS else (name,) for name in sorted(NAMED_TABLES)
 }
-"""The kinds of resources that have names, with the tables in which a name is unique. Other resources have ids."""
+"""The resource kinds that have names, with the tables in which a name is unique. Other resources have IDs."""
 _ANY = "*"
 
 
 class EventItem(Struct, frozen=True, omit_defaults=True):
-    """An event as clients get it.
+    """An event, in the form in which clients receive it.
 
     Attributes:
-        type: with an underscore, such as ``container_created``.
+        type: the event type, spelled with an underscore, such as ``container_created``.
     """
 
     type: str
@@ -47,11 +50,11 @@ class EventItem(Struct, frozen=True, omit_defaults=True):
 
 
 class Filter(Struct, frozen=True):
-    """The events that a client wants; without `types` and `resources` all within `reach`.
+    """Selects the events that a client wants. Without `types` and `resources`, all events within `reach` match.
 
     Attributes:
-        resources: kinds, ids, and names with their kind and namespace: ``app/shop/web``, or ``app/*/web`` for every
-            namespace.
+        resources: resource kinds, IDs, and names with their kind and namespace, such as ``app/shop/web``, or
+            ``app/*/web`` for every namespace.
     """
 
     reach: Reach
@@ -60,15 +63,15 @@ class Filter(Struct, frozen=True):
 
     @classmethod
     def of(cls, state: State, reach: Reach, types: Iterable[str], resources: Iterable[str]) -> Filter:
-        """The filter that a client describes.
+        """Build a filter from a client's query parameters.
 
         Args:
-            state: finds the namespace of bare names.
-            types: spelled with a dot or an underscore.
-            resources: each ``app/web``, ``app:web``, ``app/shop/web``, a kind (``apps``), or a name or id (``web``).
+            state: used to find the namespace of unqualified names.
+            types: event types, spelled with a dot or an underscore.
+            resources: each is ``app/web``, ``app:web``, ``app/shop/web``, a kind (``apps``), or a name or ID (``web``).
 
         Raises:
-            InvalidRequest: a type is unknown, or rows of several namespaces have a name.
+            InvalidRequest: a type is unknown, or a name is ambiguous because it exists in several namespaces.
         """
         known = {kind.value for kind in EventType}
         chosen = {name.replace(".", "_") for name in types}
@@ -104,7 +107,7 @@ class Filter(Struct, frozen=True):
 
 
 def _wanted(selector: Selector, resource: str) -> Iterator[str]:
-    """`resource` as in `Filter.resources`: as a kind or id, and as the name of each kind that it may mean."""
+    """Yield every `Filter.resources` entry that `resource` may mean: a kind, an ID, or a name of any kind."""
     resource = resource.replace(":", "/", 1)
     yield resource
     kind, slash, reference = resource.partition("/")
@@ -122,11 +125,11 @@ class Feed:
     """A client's position in the event history.
 
     Args:
-        since: the id of the last event that the client has; None: from now on.
-        remembered: begin with the oldest event that the node still has, if `since` is None.
+        since: the ID of the client's last event; None to start with new events.
+        remembered: if `since` is None, start with the oldest event that the node still stores.
 
     Raises:
-        InvalidRequest: `since` is not an event id.
+        InvalidRequest: `since` is not an event ID.
     """
 
     def __init__(self, fsm: StateMachine, *, since: str | None, wanted: Filter, remembered: bool = False) -> None:
@@ -144,15 +147,15 @@ class Feed:
         return format_event_id(self._fsm, self._position)
 
     def ready(self) -> list[EventItem]:
-        """The next events that have happened already, in order; empty if the client has all.
+        """Return the next available events in order, or an empty list if the client is up to date.
 
-        `live` becomes True when the client has all events for the first time.
+        `live` becomes True when the client first catches up.
         """
         events = self.take()
         return [events] if isinstance(events, EventItem) else [self.item(event) for event in events]
 
     def take(self) -> list[Event] | EventItem:
-        """As `ready`, but events are not converted yet; a gap is."""
+        """Like `ready`, but return the events unconverted. A gap in the history is returned as a single EventItem."""
         while True:
             news = self._fsm.events.read_after(self._position)
             if isinstance(news, Gap):
@@ -166,7 +169,7 @@ class Feed:
                 return wanted
 
     async def more(self) -> None:
-        """Waits until the replica applies another entry. Call it after `ready` was empty. May be cancelled."""
+        """Wait until the node applies another log entry. Call this after `ready` returned nothing. Safe to cancel."""
         # There is no checkpoint between `ready` and this line, so no entry can be applied unnoticed.
         await self._fsm.watch.wait_past(self._fsm.watch.index)
 
@@ -187,13 +190,13 @@ class Feed:
 
 
 async def remembered(fsm: StateMachine, wanted: Filter, *, since: str | None, limit: int) -> list[EventItem]:
-    """The newest `limit` events that the node still has, or the first ones after `since`. Raises InvalidRequest."""
+    """Return the newest `limit` stored events, or the first `limit` after `since`. Raises InvalidRequest."""
     events = await all_remembered(fsm, wanted, since=since)
     return events[:limit] if since is not None else events[-limit:]
 
 
 async def all_remembered(fsm: StateMachine, wanted: Filter, *, since: str | None) -> list[EventItem]:
-    """All events that the node still has, oldest first. Raises InvalidRequest."""
+    """Return all matching events that the node still stores, oldest first. Raises InvalidRequest."""
     feed = Feed(fsm, since=since, wanted=wanted, remembered=since is None)
     events: list[EventItem] = []
     while ready := feed.ready():

@@ -19,7 +19,7 @@ _MAX_SHORT, _MAX_MEDIUM = 125, 0xFFFF
 
 
 def text_frame(payload: bytes) -> bytes:
-    """A text message as a single uncompressed frame (RFC 6455, 5.2)."""
+    """Encode a text message as a single uncompressed WebSocket frame (RFC 6455, 5.2)."""
     size = len(payload)
     if size <= _MAX_SHORT:
         return bytes((_TEXT_WHOLE, size)) + payload
@@ -29,7 +29,7 @@ def text_frame(payload: bytes) -> bytes:
 
 
 def writes(frames: Iterable[bytes]) -> Iterator[bytes]:
-    """Joins frames into chunks of about `WRITE_BYTES`: few writes, but little data buffered for a slow client."""
+    """Join frames into chunks of about `WRITE_BYTES`, for few writes but little buffering for a slow client."""
     waiting: list[bytes] = []
     size = 0
     for frame in frames:
@@ -43,7 +43,7 @@ def writes(frames: Iterable[bytes]) -> Iterator[bytes]:
 
 
 class Frames:
-    """A cache of encoded events. Beyond `REMEMBERED_BYTES` the oldest entries are dropped."""
+    """A cache of encoded events. The oldest entries are evicted once it exceeds `REMEMBERED_BYTES`."""
 
     def __init__(self) -> None:
         self._frames: dict[EventPosition, bytes] = {}

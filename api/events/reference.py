@@ -1,6 +1,7 @@
-"""The meaning and the `data` of each event type, for the manual and the OpenAPI document.
+"""Documents the meaning and the `data` fields of each event type, for the manual and the OpenAPI document.
 
-consensus/apply emits the data as plain mappings; tests/api/events/test_reference.py compares those with these Structs.
+consensus/apply emits the data as plain mappings. tests/api/events/test_reference.py checks that they match these
+Structs.
 """
 
 from __future__ import annotations

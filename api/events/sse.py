@@ -1,4 +1,4 @@
-"""Server-Sent Events (WHATWG HTML, 9.2).
+"""Streams cluster events to a client as Server-Sent Events (WHATWG HTML, 9.2).
 
 The body is an iterator class and not an async generator, so that waiting for the next item may be cancelled.
 """
@@ -18,10 +18,11 @@ from api.http.responses import encode
 
 
 class EventBody:
-    """The body of an event stream.
+    """The response body of an event stream.
 
-    The stream ends when the server shuts down or has lost its leader, when the client is so slow that the node dropped
-    events before sending them, and when the client's credentials end: `still_allowed` is called every `heartbeat_s`.
+    The stream ends when the server shuts down or loses its leader, when the client is so slow that the node dropped
+    events before sending them, or when the client's credentials become invalid. `still_allowed` is called every
+    `heartbeat_s` seconds to check the credentials.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class EventBody:
                 return self._farewell("going away")
 
     def _position(self) -> bytes:
-        """An id without data: browsers fire no event, but remember the id to resume from (WHATWG HTML, 9.2.6)."""
+        """Return a message with only an ID. Browsers fire no event for it, but resume from it (WHATWG HTML, 9.2.6)."""
         return f"id: {self._feed.last_id}\n\n".encode()
 
     def _farewell(self, reason: str) -> bytes:

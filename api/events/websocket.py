@@ -1,8 +1,8 @@
-"""Events over a WebSocket: one message ``{"type", "data", "id"}`` for each event.
+"""Streams cluster events over a WebSocket, as one ``{"type", "data", "id"}`` message per event.
 
-There is no queue for each client: the next events are read from the history when the client has accepted the previous
-ones. The socket closes with 1013 if a client is so slow that the node dropped its next events. A client that accepts
-nothing at all runs into the connection's send timeout (api/http/hypercorn_fixes).
+There is no per-client queue: the next events are read from the history once the client has accepted the previous ones.
+The socket closes with 1013 if a client is so slow that the node dropped its next events. A client that accepts nothing
+at all hits the connection's send timeout (api/http/hypercorn_fixes).
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ async def run(
     frames: Frames | None = None,
     send_raw: SendRaw | None = None,
 ) -> None:
-    """Sends events until the server shuts down or loses its leader, the client is too slow, or its credentials end.
+    """Send events until the server stops or loses its leader, or the client is too slow or no longer authorized.
 
-    `still_allowed` is called every `heartbeat_s`. The server cancels this function when the client disconnects.
-    With `frames` and `send_raw`, which writes encoded frames to the connection, all clients share the encoded events,
-    and several events go out in one write.
+    `still_allowed` is called every `heartbeat_s` seconds. The server cancels this function when the client disconnects.
+    If `frames` and `send_raw` (which writes encoded frames to the connection) are given, all clients share the encoded
+    events, and several events are sent per write.
     """
     sender = _Sender(socket, feed, frames, send_raw)
     async with trio.open_nursery() as nursery:
@@ -70,13 +70,13 @@ async def run(
 
 
 async def _discard_incoming(socket: Socket) -> None:
-    """Reads and ignores the client's messages; otherwise the client's pings would not be read either."""
+    """Read and discard the client's messages. Otherwise the client's pings would not be read either."""
     while True:
         await socket.receive()
 
 
 class _Sender:
-    """Sends events as shared frames if the server supports that, else as single messages."""
+    """Sends events as shared pre-encoded frames if the server supports that, and otherwise as single messages."""
 
     def __init__(self, socket: Socket, feed: Feed, frames: Frames | None, send_raw: SendRaw | None) -> None:
         self._socket = socket
@@ -85,7 +85,7 @@ class _Sender:
         self._send_raw = send_raw
 
     async def send(self, ready: list[Event] | EventItem, closing: Closing) -> None:
-        """Stops between two events if the server shuts down."""
+        """Send the events, stopping early if the server shuts down."""
         if self._frames is not None and self._send_raw is not None and not isinstance(ready, EventItem):
             frames, convert = self._frames, self._feed.item
             for data in writes(frames.of(event, convert) for event in ready):

@@ -1,4 +1,4 @@
-"""Reads users' TOML within the limits of `consensus.model.expansion`."""
+"""Parses untrusted TOML within the size and depth limits of `consensus.model.expansion`."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _PART = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
 _KEY = re.compile(
     rf"(?:^[ \t]*+(?P<table>\[{{0,2}}+)|[{{,])[ \t]*+(?=(?P<key>{_PART}(?:[ \t]*+\.[ \t]*+{_PART})*+))", re.MULTILINE
 )
-"""Also matches inside of strings, which only overestimates."""
+"""Matches table headers and keys. It also matches inside strings, which only overestimates the size."""
 _END_OF_KEY = re.compile(r"[ \t]*+[=\]]")
 _VALUES_PER_TABLE = 25
 
 
 def load(text: str) -> dict[str, Any]:
-    """Raises ValueError, such as TooLarge, and RecursionError."""
+    """Parse TOML. Raises ValueError (including TooLarge if a limit is exceeded) or RecursionError."""
     allowance = get_allowance()
     # tomllib keeps each prefix of a dotted key, so its memory grows with the square of the key's length.
     for found in _KEY.finditer(text):

@@ -1,4 +1,7 @@
-"""Decompresses the records in secrets, which users of earlier versions could write themselves."""
+"""Decompresses zstd records stored in secrets, with a size limit.
+
+The records are untrusted, because earlier versions let users write them directly.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +13,8 @@ _PIECE_BYTES = 64 * 1024
 
 
 def decompress(data: bytes) -> bytearray:
-    """Raises TooLarge and zstandard.ZstdError."""
-    # A Helm revision has the rendered objects and the values.
+    """Decompress `data`. Raises TooLarge if it exceeds the limit, or zstandard.ZstdError."""
+    # Allow twice the usual limit, since a Helm revision holds both the rendered objects and the values.
     allowance, plain = Allowance("compressed records", max_bytes=2 * MAX_BYTES), bytearray()
     reader = zstandard.ZstdDecompressor().stream_reader(data)
     while piece := reader.read(_PIECE_BYTES):

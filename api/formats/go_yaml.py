@@ -1,6 +1,6 @@
-"""YAML as Helm and kubectl read and write it, with https://pkg.go.dev/sigs.k8s.io/yaml.
+"""Reads and writes YAML in the same way as Helm and kubectl, which use https://pkg.go.dev/sigs.k8s.io/yaml.
 
-``22:22`` and dates are text, ``y`` is true, ``0o17`` is 15, and all keys are text.
+In this dialect, ``22:22`` and dates are strings, ``y`` is true, ``0o17`` is 15, and all keys are strings.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _NO_FOLDING = 1 << 30
 
 
 class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
-    """For `bounded_yaml`."""
+    """A loader for `bounded_yaml` that resolves scalars as Go's YAML library does."""
 
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
 
@@ -50,7 +50,7 @@ class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
         return self.construct_scalar(node).lower() in _TRUE
 
     def construct_number(self, node: Any) -> float:
-        """Read a number as Go prints it: ``1e3`` and ``1.0`` are whole numbers."""
+        """Parse a float as Go would print it: ``1e3`` and ``1.0`` become integers."""
         number = float(self.construct_yaml_float(node))
         return int(number) if number.is_integer() else number
 
@@ -59,7 +59,7 @@ class _Dumper(_BaseDumper):  # type: ignore[misc]
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
 
     def represent_text(self, text: str) -> Any:
-        """Text that could be another value gets double quotes."""
+        """Represent a string, double-quoting it if it could be parsed as another type."""
         style = "|" if "\n" in text else '"' if _NOT_TEXT.fullmatch(text) else None
         return self.represent_scalar(f"{_TAG}str", text, style=style)
 
@@ -78,7 +78,7 @@ def load(text: str | bytes, allowance: Allowance | None = None) -> Any:
 
 
 def load_all(text: str | bytes) -> Iterator[Any]:
-    """Return all documents in `text`. Raises yaml.YAMLError and TooLarge while they are read."""
+    """Iterate over the documents in `text`. Raises yaml.YAMLError or TooLarge during iteration."""
     return bounded_yaml.load_all(text, Loader)
 
 

@@ -1,7 +1,7 @@
-"""Reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pull requests. Pure.
+"""Parses pull request webhooks from GitHub, Gitea, Forgejo and GitLab. Does no I/O.
 
-The servers name their actions differently, and deliver them in any order. So only the request's state, commit and time
-are read.
+These servers name their actions differently, and deliver them in any order. Only the pull request's state, commit and
+time are therefore used.
 
 Sources: the schema `pull-request` of octokit/webhooks (GitHub), `services/convert/pull.go` (Gitea, of which Forgejo is
 a fork), `lib/gitlab/hook_data/merge_request_builder.rb` (GitLab).
@@ -28,7 +28,7 @@ _GITLAB_STATES: Mapping[str, Literal["open", "closed", "merged"]] = {
     "closed": "closed",
     "merged": "merged",
 }
-"""Without `locked`, which a request is only while it is being merged."""
+"""Omits `locked`, a state that a merge request has only while it is being merged."""
 
 
 class _Repository(Struct, frozen=True):
@@ -36,7 +36,11 @@ class _Repository(Struct, frozen=True):
 
 
 class _Branch(Struct, frozen=True):
-    """`repo` is null if it was deleted. `label` is empty if Gitea got the request by AGit, which needs no branch."""
+    """The head or base branch of a pull request.
+
+    `repo` is null if the repository was deleted. `label` is empty if Gitea received the request through AGit, which
+    needs no branch.
+    """
 
     ref: str
     sha: str = ""
@@ -80,9 +84,9 @@ class _GitLabEvent(Struct, frozen=True):
 
 
 class _Payload(Struct, frozen=True):
-    """What tells the kinds of events apart.
+    """The payload fields that identify the type of event.
 
-    Events about comments and reviews have the request, too, but perhaps with an earlier commit.
+    Comment and review events also include the pull request, but possibly with an earlier commit.
     """
 
     object_kind: str = ""
@@ -93,7 +97,7 @@ class _Payload(Struct, frozen=True):
 
 
 def parse_pull_request(headers: Mapping[str, str], body: bytes) -> PullRequest | None:
-    """Return the request that an event is about; None for any other event. Raises ValueError."""
+    """Return the pull request that a webhook describes, or None for any other event. Raises ValueError."""
     body = unwrap_form(headers, body)
     payload = msgspec.json.decode(body, type=_Payload)
     if payload.object_kind == "merge_request":
@@ -102,7 +106,7 @@ def parse_pull_request(headers: Mapping[str, str], body: bytes) -> PullRequest |
         return None
     else:
         request = _read_github(msgspec.json.decode(body, type=_GitHubEvent).pull_request)
-    # The end of a request counts also if its branch is gone.
+    # A closed or merged request counts even if its branch is gone.
     if request is None or (request.state == "open" and not request.commit):
         return None
     if request.commit and not is_commit_id(request.commit):
@@ -142,7 +146,7 @@ def _read_gitlab(given: _MergeRequest) -> PullRequest | None:
 
 
 def _parse_time(field: str, text: str) -> float:
-    """Return the Unix time of RFC 3339, or of GitLab's ``2025-01-02 03:04:05 UTC``. Raises ValueError."""
+    """Parse RFC 3339 or GitLab's ``2025-01-02 03:04:05 UTC`` into Unix time. Raises ValueError."""
     try:
         moment = datetime.fromisoformat(text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-"))
     except ValueError:

@@ -1,7 +1,9 @@
-"""Reads the webhooks of GitHub, Gitea, Forgejo and GitLab about pushes. Pure.
+"""Authenticates and parses push webhooks from GitHub, Gitea, Forgejo and GitLab. Does no I/O.
+
+Most of these servers do not sign a timestamp, so repeated deliveries are recognised by their IDs.
 
 Sources: "Validating webhook deliveries" (GitHub), "Webhooks" (Gitea, Forgejo), "Webhook events: delivery headers"
-(GitLab), "Standard Webhooks". Most sign no time, so repeated deliveries are known by their ids.
+(GitLab), "Standard Webhooks".
 """
 
 from __future__ import annotations
@@ -30,13 +32,13 @@ _DELIVERIES = (
 _LONGEST_ID = 200
 _LONGEST_TIME = 12
 _TOLERANCE_S = 300.0
-"""How old a request with a signed time may be, as the Standard Webhooks specification recommends."""
+"""Maximum age of a request with a signed timestamp, as the Standard Webhooks specification recommends."""
 MOST_BYTES = 25 * 1000 * 1000
-"""GitHub sends no larger payloads."""
+"""Maximum payload size. GitHub sends nothing larger."""
 _BRANCH, _TAG = "refs/heads/", "refs/tags/"
 _MOST_COMMITS = 2048
 _MOST_FILES = 3000
-"""GitHub leaves out further ones without saying so."""
+"""GitHub silently omits commits and files beyond these limits."""
 
 
 class _Author(Struct, frozen=True):
@@ -53,13 +55,14 @@ class _Commit(Struct, frozen=True):
 
 
 class _Payload(Struct, frozen=True):
-    """The fields that the events of all four have, and those of some that say how much is left out.
+    """The push payload fields common to all four servers, plus those that indicate a truncated payload.
 
     Attributes:
-        checkout_sha: the commit of an annotated tag, whose own id is in `after` (GitLab; the others have it in
-            `head_commit`).
-        total_commits, total_commits_count: how many there are, of which `commits` has some (Gitea and GitLab).
-        forced: whether the branch lost commits; only GitHub says so.
+        checkout_sha: the commit of an annotated tag, whose own ID is in `after`. Only GitLab sets it; the others use
+            `head_commit`.
+        total_commits, total_commits_count: the total number of commits, of which `commits` may list only some (Gitea
+            and GitLab).
+        forced: whether this was a force push; only GitHub reports it.
     """
 
     ref: str = ""
@@ -73,7 +76,7 @@ class _Payload(Struct, frozen=True):
     forced: bool | None = None
 
     def list_changed_paths(self) -> list[str] | None:
-        """Return the files that the pushed commits change; None if the payload does not have them all."""
+        """Return the files that the pushed commits change, or None if the payload's list may be incomplete."""
         commits = self.commits or []
         total = self.total_commits or self.total_commits_count or len(commits)
         if not commits or total > len(commits) or len(commits) >= _MOST_COMMITS or self.forced:
@@ -85,12 +88,12 @@ class _Payload(Struct, frozen=True):
 
 
 class Push(Struct, frozen=True):
-    """A push to `branch`, or of the tag in `commit`.
+    """A push to `branch`, or the push of the tag in `commit`.
 
     Attributes:
-        paths: the changed files; None if they are not known.
-        may_be_forced: whether the branch may have lost commits. `paths` lacks the files of those.
-        before: the commit that the branch had; "" if it is not known.
+        paths: the changed files; None if unknown.
+        may_be_forced: whether this may be a force push. `paths` does not include the files of dropped commits.
+        before: the branch's previous commit; "" if unknown.
     """
 
     branch: str
@@ -100,11 +103,11 @@ class Push(Struct, frozen=True):
     before: str = ""
 
     def may_drop_files(self, pipeline: Pipeline) -> bool:
-        """Return whether it may concern the pipeline's paths although its own commits do not."""
+        """Return whether a force push may affect the pipeline's watched paths although its own commits do not."""
         return self.may_be_forced and self.branch == pipeline.spec.branch and bool(pipeline.triggers.paths)
 
     def find_obstacle(self, pipeline: Pipeline) -> str:
-        """Return why it begins no run; "" if it does. It may take long for thousands of files."""
+        """Return why this push triggers no run of `pipeline`, or "" if it does. Slow with thousands of files."""
         spec, triggers, tag = pipeline.spec, pipeline.triggers, self.commit.tag
         if triggers.tags:
             return "" if tag and triggers.takes_tag(tag) else f"no new tag that matches {', '.join(triggers.tags)}"
@@ -116,12 +119,15 @@ class Push(Struct, frozen=True):
 
 
 def make_signing_token(secret: str) -> str:
-    """Return `secret`, which is hexadecimal, in the form of the Standard Webhooks specification."""
+    """Convert the hexadecimal `secret` to the format of the Standard Webhooks specification."""
     return f"whsec_{base64.b64encode(bytes.fromhex(secret)).decode()}"
 
 
 def is_genuine(headers: Mapping[str, str], body: bytes, secret: str, now_s: float) -> bool:
-    """Return whether the sender knows `secret`. The first header that proves it decides. `now_s` is Unix time."""
+    """Return whether the request proves knowledge of `secret`. `now_s` is Unix time.
+
+    Only the first supported signature or token header that is present is checked.
+    """
     if "webhook-signature" in headers:
         return _has_standard_signature(headers, body, bytes.fromhex(secret), now_s)
     digest = sign_hex(secret, body)
@@ -138,7 +144,7 @@ def _has_standard_signature(headers: Mapping[str, str], body: bytes, key: bytes,
     if not sent_at.isdecimal() or len(sent_at) > _LONGEST_TIME or abs(now_s - int(sent_at)) > _TOLERANCE_S:
         return False
     expected = sign_standard(key, headers.get("webhook-id", ""), sent_at, body)
-    # There are several while a token is replaced.
+    # The header has several signatures while a token is being rotated.
     return any(_is_same(given, expected) for given in headers["webhook-signature"].split())
 
 
@@ -147,19 +153,19 @@ def _is_same(given: str, expected: str) -> bool:
 
 
 def get_delivery_id(headers: Mapping[str, str]) -> str:
-    """Return the id that repetitions of a delivery have, too; "" if the sender gives none."""
+    """Return the delivery ID, which stays the same across redeliveries, or "" if the sender gives none."""
     return next((headers[name][:_LONGEST_ID] for name in _DELIVERIES if name in headers), "")
 
 
 def unwrap_form(headers: Mapping[str, str], body: bytes) -> bytes:
-    """Return the JSON of an event, which may be sent as a field of a form."""
+    """Return the event's JSON, extracting it from a form field if it was sent form-encoded."""
     if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
         return parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
     return body
 
 
 def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
-    """Return the push of a commit or a tag; None for any other event, and for what was deleted. Raises ValueError."""
+    """Parse the push of a commit or a tag. Return None for other events and for deletions. Raises ValueError."""
     payload = msgspec.json.decode(unwrap_form(headers, body), type=_Payload)
     if not payload.ref.startswith((_BRANCH, _TAG)) or not payload.after.strip("0"):
         return None

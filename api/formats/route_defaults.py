@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from consensus.model.http_route import NO_TIMEOUT
 
 TRAEFIK_DEFAULTS: Mapping[str, str] = {"timeout": NO_TIMEOUT}
-"""The route fields whose default differs in Traefik. It waits for a response without a limit."""
+"""The route fields whose defaults differ in Traefik, which waits for a response with no timeout."""
 ASSUMED_PORT = 80
-"""The container port if a file names none, and the image's ``EXPOSE``, which Traefik uses, is unknown."""
+"""The fallback container port if a file specifies none and the image's ``EXPOSE``, which Traefik would use, is
+unknown.
+"""

@@ -1,4 +1,4 @@
-"""Decodes text files in the encodings that editors write."""
+"""Decodes text files in the encodings that editors commonly write: UTF-8 and UTF-16."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ _BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codec
 
 
 def decode_file(data: bytes) -> str:
-    """Return the text in `data`, which is UTF-8, or UTF-16 with a byte-order mark.
+    """Decode `data` as UTF-8, or as UTF-16 if it has a byte-order mark.
 
-    Raises ValueError, with the position.
+    Raises ValueError with the position of the invalid byte.
     """
     encoding = next((name for bom, name in _BOMS if data.startswith(bom)), "utf-8")
     try:

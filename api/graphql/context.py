@@ -1,4 +1,4 @@
-"""The context of a query: all of its resolvers read the same State, even if the replica changes meanwhile."""
+"""The context of a GraphQL query. All its resolvers read one State snapshot, even if the cluster changes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from runtime.container_access import ContainerStats
 
 
 class FrozenCluster:
-    """A copy of the ClusterView from the beginning of the query, which worker threads may read."""
+    """A snapshot of the ClusterView from the start of the query, which worker threads can safely read."""
 
     def __init__(self, deps: Deps) -> None:
         view = deps.cluster
@@ -36,7 +36,7 @@ class FrozenCluster:
         return self._members
 
     def add_observations(self, state: State) -> State:
-        """The query's state has them already."""
+        """Return `state` unchanged, because the query's state already includes the observations."""
         return state
 
     def explain_quorum_loss(self) -> str:
@@ -53,7 +53,7 @@ class FrozenCluster:
 
 
 class EventQuery(Struct, frozen=True):
-    """The arguments with which a query reads stored events."""
+    """The arguments of a lookup of stored events."""
 
     types: tuple[str, ...]
     resources: tuple[str, ...]
@@ -62,16 +62,17 @@ class EventQuery(Struct, frozen=True):
 
 
 class QueryContext(ReadContext):
-    """The context of one query, with the metrics and events that were fetched for it.
+    """The context of one query, including the metrics, events and images that were fetched for it.
+
+    The query's first pass fills the `wanted_` attributes. That data is then fetched, and the query runs again.
 
     Attributes:
-        stats: task id → metrics; None if they could not be fetched.
-        wanted_stats: the ids of tasks whose metrics the query needs. They are fetched after the first run, and then the
-            query runs again.
-        events: stored events, or the error if the arguments are invalid.
-        wanted_events: the event queries that must be answered after the first run.
-        images: node (None: all) → the images there, or the error if they could not be fetched.
-        wanted_images: the nodes whose images must be fetched after the first run.
+        stats: metrics by task ID; None if they could not be fetched.
+        wanted_stats: the IDs of the tasks whose metrics the query needs.
+        events: the stored events for each lookup, or the error if its arguments are invalid.
+        wanted_events: the event lookups that the query needs.
+        images: the images by node (None means all nodes), or the error if they could not be fetched.
+        wanted_images: the nodes whose images the query needs.
     """
 
     def __init__(self, deps: Deps, identity: Identity) -> None:
@@ -103,7 +104,7 @@ def context_of(info: Info) -> QueryContext:
 
 @contextmanager
 def api_errors() -> Iterator[None]:
-    """Converts an ApiError to a GraphQLError with the same message and code."""
+    """Convert an ApiError in the block to a GraphQLError with the same message and code."""
     try:
         yield
     except ApiError as error:

@@ -43,7 +43,7 @@ MAX_ERRORS = 10
 
 
 class Request(Struct, frozen=True):
-    """The body of ``POST /graphql`` (GraphQL over HTTP), and of `subscribe`."""
+    """A GraphQL request: the body of ``POST /graphql``, or the payload of a WebSocket `subscribe` message."""
 
     query: str
     variables: dict[str, Any] | None = None
@@ -71,11 +71,11 @@ class Rejected(Exception):
 
 
 class AnswerTooLarge(GraphQLError):
-    """The only error of a result whose execution was stopped at a limit."""
+    """Execution was aborted because the response exceeded a limit. This is then the result's only error."""
 
 
 def prepare(request: Request) -> Prepared:
-    """Parses and validates a request. Raises Rejected."""
+    """Parse and validate a request. Raises Rejected."""
     try:
         document = parse(request.query, max_tokens=limits.MAX_TOKENS)
         errors = validate(schema(), document, max_errors=MAX_ERRORS)
@@ -93,7 +93,7 @@ def prepare(request: Request) -> Prepared:
 
 
 async def execute(prepared: Prepared, deps: Deps, identity: Identity) -> ExecutionResult:
-    """The result of a query, all of it from a single State."""
+    """Execute a query against a single State snapshot, and return its result."""
     context = QueryContext(deps, identity)
     result = await _run(prepared, context)
     has_asked = await context.ask_nodes(LIST_TIMEOUT_S)
@@ -106,7 +106,7 @@ async def execute(prepared: Prepared, deps: Deps, identity: Identity) -> Executi
 
 
 async def execute_event(prepared: Prepared, deps: Deps, identity: Identity, event: Any) -> ExecutionResult:
-    """The result of a subscription for one event."""
+    """Execute a subscription for one event, and return the result."""
     return await _run(prepared, QueryContext(deps, identity), root=event)
 
 
@@ -121,7 +121,7 @@ async def _run(prepared: Prepared, context: QueryContext, *, root: Any = None) -
         operation_name=prepared.request.operationName,
     )
     if prepared.cost <= INLINE_COST:
-        # A query only reads, so one that turns out to be large can begin again.
+        # Queries are read-only, so one that turns out to be large can be restarted in a thread.
         with suppress(limits.Stopped):
             return run(middleware=[limits.Meter(max_bytes=INLINE_BYTES, max_values=INLINE_VALUES)])
     try:
@@ -131,7 +131,7 @@ async def _run(prepared: Prepared, context: QueryContext, *, root: Any = None) -
 
 
 async def _fetch_stats(context: QueryContext, deps: Deps) -> None:
-    """Fetches the wanted metrics of at most `MAX_STATS` tasks. Metrics that do not arrive in time are None."""
+    """Fetch the requested metrics of at most `MAX_STATS` tasks. Metrics that do not arrive in time are None."""
     limiter = trio.CapacityLimiter(STATS_AT_ONCE)
 
     async def fetch(task_id: str) -> None:

@@ -1,7 +1,7 @@
-"""Limits for the depth and the cost of a query, computed from its text before it runs.
+"""Limits on the depth and cost of a GraphQL query, computed from its text before it runs.
 
-A field costs 1. A list costs 1 plus the cost of its fields times its `limit`, which is `DEFAULT_LIMIT` by default.
-The text does not tell the size of other lists or of values, so `Meter` counts the answer while it is made.
+A field costs 1. A list costs 1 plus the cost of its fields times its `limit`, which defaults to `DEFAULT_LIMIT`. The
+text does not reveal the size of other lists or of values, so `Meter` also measures the response while it is built.
 """
 
 from __future__ import annotations
@@ -37,11 +37,14 @@ _LISTS = frozenset((*(noun.plural for noun in NOUNS), "events", "snapshots"))
 
 
 class Stopped(BaseException):
-    """The answer exceeds a limit. The executor would take an Exception for the error of one field, and go on."""
+    """Aborts a query whose response exceeds a limit.
+
+    This is a BaseException because the executor would treat an Exception as a single field's error, and continue.
+    """
 
 
 class Meter:
-    """A middleware that counts fields and their values. It raises Stopped."""
+    """Middleware that counts resolved fields and their values, and raises Stopped at the limit."""
 
     def __init__(self, *, max_bytes: int = MAX_ANSWER_BYTES, max_values: int = MAX_VALUES) -> None:
         self._allowance = Allowance("aliases and fragments", max_bytes=max_bytes, max_values=max_values)
@@ -70,7 +73,7 @@ class _Weigher:
         self._weighed: dict[str, tuple[int, int]] = {}
 
     def weigh(self, selection: SelectionSetNode | None) -> tuple[int, int]:
-        """Depth and cost. Validation has already rejected cycles of fragments."""
+        """Return the depth and cost of a selection. Validation has already rejected fragment cycles."""
         depth = cost = 0
         for node in () if selection is None else selection.selections:
             if isinstance(node, FieldNode):
@@ -111,7 +114,7 @@ class _Weigher:
 
 
 def check(document: DocumentNode, operation: OperationDefinitionNode, variables: Mapping[str, Any]) -> int:
-    """The cost of the operation. `document` must be validated.
+    """Check an operation against the limits, and return its cost. `document` must already be validated.
 
     Raises:
         GraphQLError: the operation is too deep or too expensive.

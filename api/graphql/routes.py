@@ -1,4 +1,4 @@
-"""GraphQL over HTTP and over a WebSocket. graphql-core is imported for the first query, because that is slow."""
+"""The HTTP and WebSocket routes for GraphQL. graphql-core is slow to import, so it loads on the first query."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.rights.access import Access
 
 
 class GraphQLBody(Struct, frozen=True):
-    """GraphQL over HTTP."""
+    """The body of a GraphQL request over HTTP."""
 
     query: str
     variables: dict[str, Any] | None = None
@@ -34,13 +34,13 @@ class GraphQLRefusal(Struct, frozen=True):
 
 
 class GraphQLAnswer(Struct, frozen=True):
-    """The result of a query. There may be `errors` besides `data`."""
+    """The result of a query. It may contain `errors` in addition to `data`."""
 
     data: dict[str, Any] | None
 
 
 async def graphql(call: Call) -> Raw:
-    """Answer a GraphQL query."""
+    """Execute a GraphQL query."""
     from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, prepare
 
     body = await call.decode_body(GraphQLBody)

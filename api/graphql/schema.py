@@ -1,4 +1,4 @@
-"""The GraphQL schema: a type for each noun with links to related nouns, and lists with the filters of REST."""
+"""The GraphQL schema: one type per resource type, with links to related resources and REST's list filters."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ Keys = Callable[[State, str], Iterable[str]]
 
 
 class Row:
-    """A row of a noun. Its details are computed only if the query selects one of their fields."""
+    """One resource in a query result. Its detail view is computed only if the query selects a field from it."""
 
     __slots__ = ("_detail", "context", "item", "key", "noun")
 
@@ -82,11 +82,14 @@ class Row:
 
 
 _BETTER_IN_DETAIL = frozenset({"endpoints", "strategy"})
-"""Fields that item and detail both have, but that contain more in the detail."""
+"""Fields that exist in both the list view and the detail view, but are more complete in the detail view."""
 
 
 def _arguments(noun: Noun) -> dict[str, GraphQLArgument]:
-    """The arguments of a list: the filters of REST. GraphQL names cannot have dots, so nested fields need aliases."""
+    """Return the arguments of a list field, which are the REST filters.
+
+    GraphQL names cannot contain dots, so nested fields are available only through aliases.
+    """
     names = {name for name, found in map_fields(noun.listing.item).items() if not found.open and "." not in name}
     return {
         **{name: GraphQLArgument(GraphQLString) for name in sorted({*names, *noun.listing.aliases})},
@@ -98,7 +101,7 @@ def _arguments(noun: Noun) -> dict[str, GraphQLArgument]:
 
 
 def _rows(context: QueryContext, noun: Noun, keys: Iterable[str], arguments: dict[str, Any]) -> list[Row]:
-    """The page of the rows in `keys` that `arguments` select. Raises GraphQLError."""
+    """Filter, sort and paginate the resources in `keys` according to `arguments`. Raises GraphQLError."""
     with api_errors():
         visible = noun.filter_visible(context, keys)
         query = Query((name, str(value)) for name, value in arguments.items() if value is not None)
@@ -116,7 +119,7 @@ def _rows(context: QueryContext, noun: Noun, keys: Iterable[str], arguments: dic
 
 
 def _row(context: QueryContext, noun: Noun, key: str) -> Row | None:
-    """The row of `key`, or None if it does not exist or the client may not see it. Raises GraphQLError."""
+    """Return the resource `key`, or None if it does not exist or the client may not see it. Raises GraphQLError."""
     with api_errors():
         context.identity.authorise(noun.need)
         if not (noun.exists(context.state, key) and noun.shows(context, key) and noun.filter_visible(context, [key])):
@@ -145,7 +148,7 @@ class _Builder:
         return fields
 
     def _links(self, noun: Noun) -> dict[str, GraphQLField]:
-        """The fields of a noun that lead to related nouns."""
+        """Return the fields that link a resource type to related resource types."""
         if noun is CONTAINER:
             return {
                 "app": self._one(APP, lambda state, key: [state.tasks[key].app]),
@@ -277,7 +280,7 @@ def _single_resolver(noun: Noun) -> Callable[..., Row | None]:
 
 
 def _metrics(row: Row, info: Info) -> StatsAnswer | None:
-    """The metrics of a container; null if it does not run, or if its node does not answer."""
+    """Resolve a container's metrics, or null if it is not running or its node does not respond."""
     context = context_of(info)
     if row.key not in context.stats:
         context.wanted_stats[row.key] = None
@@ -356,6 +359,6 @@ def _deployments_of_app(state: State, key: str) -> list[str]:
 
 @cache
 def schema() -> GraphQLSchema:
-    """Built for the first query and then cached, because building it is slow."""
+    """Return the schema. It is slow to build, so it is built on the first query and cached."""
     builder = _Builder()
     return GraphQLSchema(builder.query(), subscription=singletons.subscription(builder.event), types=[Long, Json])

@@ -1,4 +1,4 @@
-"""Fields for singletons (the cluster, its health, the overlay network), for images on nodes, and for events."""
+"""GraphQL fields for singletons (the cluster, its health, the overlay network), node images, and events."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def _cluster(root: Any, info: Info) -> ClusterAnswer | None:
 
 def _health(root: Any, info: Info) -> HealthAnswer:
     context = context_of(info)
-    # Queries run in worker threads, which cannot share the counts of the route.
+    # Queries run in worker threads, so they cannot share the REST route's `HealthCounts`.
     return health_answer(context.state, context.cluster, context.identity.reach(COUNTED), HealthCounts())
 
 
@@ -107,7 +107,10 @@ def _reboot(root: Any, info: Info) -> RebootState:
 
 
 def _images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
-    """Empty in the first run, which only records the argument; the images are fetched before the second run."""
+    """Resolve the images on nodes.
+
+    The query's first pass only records the argument and returns []. The images are fetched before the second pass.
+    """
     context = context_of(info)
     with api_errors():
         context.identity.authorise(SEE_IMAGES)
@@ -122,9 +125,10 @@ def _images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
 
 
 def _events(root: Any, info: Info, **given: Any) -> list[EventItem]:
-    """Empty in the first run, which only records the arguments; the events are read before the second run.
+    """Resolve stored events.
 
-    A resolver in a worker thread cannot read the history itself, because it may change meanwhile.
+    The query's first pass only records the arguments and returns []. The events are read before the second pass. A
+    resolver in a worker thread cannot read the history itself, because it may change concurrently.
     """
     context = context_of(info)
     with api_errors():

@@ -47,7 +47,7 @@ class _Closed(Exception):
 
 
 class Conversation:
-    """The connection of one client. The server cancels `run` when the client disconnects."""
+    """One client's WebSocket session. The server cancels `run` when the client disconnects."""
 
     def __init__(
         self,
@@ -149,7 +149,7 @@ class Conversation:
         nursery.start_soon(self._answer, message.id, prepared, feed, scope, nursery.cancel_scope)
 
     def _feed(self, prepared: Prepared) -> Feed:
-        """The events for a subscription. Raises Rejected."""
+        """Open the event feed for a subscription. Raises Rejected."""
         # A valid subscription has one root field.
         (node,) = prepared.operation.selection_set.selections
         definition = schema().subscription_type

@@ -1,4 +1,4 @@
-"""Makes GraphQL types from the Structs of the REST API, with the same field names."""
+"""Generates GraphQL types from the Structs of the REST API, with the same field names."""
 
 from __future__ import annotations
 
@@ -36,18 +36,18 @@ _SCALARS: Mapping[Any, GraphQLScalarType] = {
     bool: GraphQLBoolean,
 }
 _NAMES: Mapping[type[Struct], str] = {HealthCheck: "ContainerCheck", Resources: "ContainerResources"}
-"""Names for Structs whose own name is that of a view."""
+"""GraphQL names for the Structs whose own name would collide with a view's."""
 Resolver = Callable[..., Any]
 
 
 class Types:
-    """Makes the GraphQL type of each Struct once. The types of nouns are made in schema.py."""
+    """Creates and caches the GraphQL type of each Struct. The types of resources are created in schema.py."""
 
     def __init__(self) -> None:
         self._known: dict[type[Struct], GraphQLObjectType] = {}
 
     def of(self, annotation: Any) -> GraphQLOutputType:
-        """The GraphQL type for `annotation`. It is nullable only if `annotation` allows None."""
+        """Return the GraphQL type for `annotation`. It is nullable only if `annotation` allows None."""
         inner = [arg for arg in typing.get_args(annotation) if arg is not types.NoneType]
         if typing.get_origin(annotation) in (typing.Union, types.UnionType):
             plain = self._plain(inner[0]) if len(inner) == 1 else Json

@@ -22,14 +22,14 @@ _FIELD = re.compile(r"Object (missing required|contains unknown) field `(?P<fiel
 
 
 def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) -> T:
-    """Return `data` as a `kind`.
+    """Decode the JSON `data` into the type `kind`.
 
-    `answer` is the type that the API returns for the same resource. Fields that only `answer` has are ignored, so that
-    a client can get a resource, change it and send it back.
+    `answer` is the type that the API returns for the same resource. Fields that exist only in `answer` are ignored, so
+    that a client can fetch a resource, change it and send it back.
 
     Raises:
-        InvalidRequest: the body is not JSON, not a `kind`, or has a value that cannot work. The message names the
-            position or the field.
+        InvalidRequest: the body is not JSON, does not match `kind`, or contains an unusable value. The message names
+            the position or the field.
     """
     if not data.strip():
         raise InvalidRequest("expected a JSON body, got none")
@@ -57,7 +57,7 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
 
 @cache
 def _has_any(kind: Any) -> bool:
-    """Return whether a `kind` has a field that takes any JSON, and so any depth."""
+    """Return whether the type `kind` has a field that accepts arbitrary JSON, and hence arbitrary nesting."""
     seen: set[int] = set()
     todo = [inspect.type_info(kind)]
     while todo:
@@ -77,11 +77,11 @@ def _describe_first(problems: Problems) -> str:
 
 
 def _drop_response_fields(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
-    """Return `data` without the fields that `answer` has and `kind` lacks; None if `data` has no such field."""
+    """Remove from `data` the fields that only the response type `answer` has, or return None if there are none."""
     try:
         fields = msgspec.json.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return None  # The first error is reported.
+        return None  # The caller reports the original error.
     only_answered = {field.encode_name for field in structs.fields(answer)} - set(list_fields_at(kind, ""))
     if not isinstance(fields, dict) or only_answered.isdisjoint(fields):
         return None
@@ -119,14 +119,13 @@ def explain(complaint: str, kind: Any) -> str:
 
 
 def list_fields_at(kind: Any, path: str) -> list[str]:
-    """Return the field names of the Struct at a path such as ``ports[0]``; empty if the path allows several Structs."""
+    """Return the field names of the Struct at a path such as ``ports[0]``, or [] if the Struct is ambiguous."""
     structs = [each for each in _find_types_at(kind, path) if isinstance(each, inspect.StructType)]
     return sorted(field.encode_name for field in structs[0].fields) if len(structs) == 1 else []
 
 
 def list_values_at(kind: Any, path: str) -> list[Any]:
-    """Return the values of the enum, literal or tag at a path; empty if the types at that path allow different
-    values."""
+    """Return the allowed values of the enum, literal or tag at `path`, or [] if the types there disagree."""
     around, _, name = path.rpartition(".")
     tags = [
         each.tag

@@ -1,7 +1,7 @@
-"""Finds the values in a request body that its types allow, but that can work in no field of their kind.
+"""Finds request body values that are well-typed but unusable, such as control characters or huge integers.
 
-Every write passes here, also as an operation of a batch, a stack, manifests or a Helm release. Stored rows do not, so
-what earlier versions have accepted still opens.
+Every write request is checked, including the operations of a batch, a stack, manifests or a Helm release. Stored rows
+are not checked, so data that earlier versions accepted can still be loaded.
 """
 
 from __future__ import annotations
@@ -18,27 +18,27 @@ from msgspec import Struct, inspect
 Problems = Iterator[tuple[str, str]]
 
 _SUSPECT = re.compile(rb'\\u00[01]|\\u007[fF]|\\[bf]|\x7f|\\n"|\d{19}')
-"""JSON in ASCII without a match has none of these values, and need not be walked."""
+"""A quick pre-check: ASCII JSON without a match contains no unusable value, and need not be walked."""
 _CONTROL = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]")
-"""All control characters but the tab and line breaks."""
+"""All control characters except the tab and line breaks."""
 _NUL = re.compile(r"\0")
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _FOR_PROGRAMS = frozenset(
     {"command", "args", "entrypoint", "env", "environment", "build_args", "build_command", "test_command"}
 )
-"""Fields that a program gets as they are. Escape sequences are usual there, but NUL would end the text."""
+"""Fields that are passed to a program verbatim. Escape sequences are common there, but NUL would end the string."""
 _OPAQUE = frozenset({"password", "current_password", "passphrase", "file", "variables", "overrides", "template_files"})
-"""Fields with any characters: secrets, and documents that have a parser of their own."""
+"""Fields that may contain any character: secrets, and documents that have their own parser."""
 _DATA = frozenset({"value", "content"})
-"""As `_OPAQUE`, beside a field `encoding`."""
+"""Fields that may contain any character if their Struct also has an `encoding` field."""
 _WHOLE_NUMBERS = range(-(1 << 63), 1 << 63)
-"""What the log can store, and what container engines and the Go client can read."""
+"""The integers that the Raft log can store, and that container engines and the Go client can read."""
 
 
 def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
-    """Yield the problems of `body`, which is the JSON `data` as a `kind`, as pairs of field path and message.
+    """Yield (field path, message) for each unusable value in `body`, which was decoded from `data` as `kind`.
 
-    Fields of any type, such as the values of a chart, are left out: they are checked in the objects made of them.
+    Untyped fields, such as a chart's values, are skipped. They are checked in the objects that are built from them.
     """
     if _SUSPECT.search(data) or not data.isascii() or b"\\u" in data:
         yield from _find_problems(body, inspect_type(kind), "", _CONTROL)
@@ -46,7 +46,7 @@ def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
 
 @cache
 def inspect_type(kind: Any) -> inspect.Type:
-    """Resolving the annotations takes milliseconds, and a file may have hundreds of objects."""
+    """Return a type's msgspec info. Cached, since this takes milliseconds and a file may have hundreds of objects."""
     return inspect.type_info(kind)
 
 
@@ -70,10 +70,10 @@ def _find_problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Patt
         case inspect.StrType() if isinstance(value, str):
             if found := forbidden.search(value):
                 yield path, f"expected text without control characters, got {found[0]!r} at position {found.start()}"
-            # `$` also matches before a last line break.
+            # In a pattern, `$` also matches before a trailing line break.
             elif kind.pattern is not None and value.endswith("\n"):
                 yield path, "expected no line break at the end"
-            # Digits of all scripts match, and without regard to case also letters such as the dotless i.
+            # Patterns also match non-ASCII digits and, if case-insensitive, letters such as the dotless i.
             elif kind.pattern is not None and not value.isascii() and not re.search(kind.pattern, value, re.ASCII):
                 yield path, f"expected letters and digits of ASCII, got {value[:100]!a}"
         case inspect.IntType() if isinstance(value, int) and value not in _WHOLE_NUMBERS:
@@ -91,7 +91,10 @@ def _find_field_problems(value: Struct, kind: inspect.StructType, path: str) -> 
 
 
 def find_near_json_problems(data: bytes) -> Problems:
-    """Yield the fields by which `data` is no JSON, although many libraries write it. Empty if it has other errors."""
+    """Yield the values that make `data` invalid JSON although many libraries emit them, such as NaN.
+
+    Yields nothing if `data` has other syntax errors.
+    """
     try:
         yield from find_unencodable(json.loads(data), "")
     except (ValueError, RecursionError):
@@ -99,7 +102,7 @@ def find_near_json_problems(data: bytes) -> Problems:
 
 
 def find_unencodable(value: Any, path: str) -> Problems:
-    """Yield the values in a document of lists and dicts that JSON cannot have: NaN, infinity, and lone surrogates."""
+    """Yield the values in nested lists and dicts that JSON cannot encode: NaN, infinity, and lone surrogates."""
     if isinstance(value, dict):
         for key, item in value.items():
             yield from find_unencodable(key, path)

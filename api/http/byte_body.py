@@ -1,4 +1,4 @@
-"""Response bodies of any length that are sent piece by piece."""
+"""Streamed HTTP response bodies of any length, sent chunk by chunk."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ T = TypeVar("T")
 
 
 class ByteBody(Generic[T]):
-    """Renders the items of `pieces` as bytes. An exception on entering the body still becomes an error response."""
+    """A streamed body that converts each item of `pieces` to bytes.
+
+    An exception raised while the body is being entered still becomes an error response.
+    """
 
     def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[T]], render: Callable[[T], bytes]) -> None:
         self._pieces = pieces
@@ -45,7 +48,7 @@ class ByteBody(Generic[T]):
 
 
 class LongBody(ByteBody[T]):
-    """A body that may take long. The response is aborted when the node shuts down."""
+    """A long-running streamed body, which is aborted when the node shuts down."""
 
     def __init__(
         self, pieces: AbstractAsyncContextManager[AsyncIterator[T]], render: Callable[[T], bytes], closing: Closing
@@ -60,7 +63,7 @@ class LongBody(ByteBody[T]):
 
 
 class Archive(LongBody[bytes]):
-    """An archive of any length. If it cannot be completed, the reason is sent before the response is aborted."""
+    """A streamed volume archive. If it fails midway, the reason is sent before the response is aborted."""
 
     def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[bytes]], closing: Closing) -> None:
         super().__init__(pieces, bytes, closing)

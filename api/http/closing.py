@@ -1,4 +1,4 @@
-"""Wakes long responses when the server shuts down, so that they can tell the client why they end."""
+"""Wakes long-running responses when the server shuts down, so that they can tell the client why they end."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import trio
 
 
 class Closing:
-    """Long responses wait inside `wait_scope`; `close` wakes all of them."""
+    """The server's shutdown signal. Long-running responses wait inside `wait_scope`, and `close` wakes them all."""
 
     def __init__(self) -> None:
         self.closed = False
@@ -17,7 +17,7 @@ class Closing:
 
     @property
     def waiting(self) -> int:
-        """The number of long responses that are waiting now."""
+        """The number of responses that are currently waiting."""
         return len(self._waiting)
 
     def close(self) -> None:

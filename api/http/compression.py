@@ -9,12 +9,12 @@ import zstandard
 
 LEAST_BYTES = 1024
 THREAD_BYTES = 256 * 1024
-"""Larger bodies are compressed in a worker thread, because that would block the event loop for milliseconds."""
+"""Bodies of at least this size are compressed in a worker thread, to avoid blocking the event loop."""
 _PREFERRED = ("zstd", "gzip")
 
 
 def choose(accept_encoding: str | None) -> str | None:
-    """Return the client's preferred coding, zstd if it accepts both equally, or None."""
+    """Return the client's preferred content coding, or None. zstd wins a tie with gzip."""
     if not accept_encoding:
         return None
     weights: dict[str, float] = {}

@@ -1,8 +1,8 @@
 """Handles one HTTP request over ASGI: reads a Request and sends a Reply.
 
-It replaces Quart's implementation for two reasons. Quart starts three more tasks for each request, which takes half of
-the time of a small response. And it sends the head of a stream before it opens the stream, so that a missing container
-would result in a 200 response that breaks off; here an error at that point still becomes an error response.
+It replaces Quart's implementation for two reasons. Quart starts three more tasks for each request, which accounts for
+half the time of a small response. It also sends a stream's headers before it opens the stream, so a missing container
+would result in a truncated 200 response. Here, an error at that point still becomes an error response.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ class App(Protocol):
 
 
 class HttpConnection:
-    """The server cancels `__call__` when the client disconnects (hypercorn_fixes/app_task.py)."""
+    """The ASGI handler for one HTTP request.
+
+    The server cancels `__call__` when the client disconnects (hypercorn_fixes/app_task.py).
+    """
 
     def __init__(self, app: App, scope: HTTPScope) -> None:
         self._app = app

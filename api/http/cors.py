@@ -1,4 +1,4 @@
-"""Which web pages of other origins may use this API from a browser (CORS in the Fetch standard). Pure.
+"""CORS: decides which cross-origin web pages may use this API from a browser. Pure.
 
 Browsers open WebSockets without a preflight request, so the server checks their origin itself.
 """
@@ -20,14 +20,15 @@ _EXPOSED = (
     " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms, X-Hivemind-Stale"
 )
 _REMEMBER_S = 7200
-"""The longest time for which browsers cache the answer to a preflight request."""
+"""How long browsers may cache a preflight response. This is the longest time that they honour."""
 
 
 def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
-    """Return the origins of all nodes' APIs, where the dashboard comes from.
+    """Return the origins of all nodes' APIs, since any node may have served the dashboard.
 
-    They have the scheme of the request in the ASGI `scope`, so that a page that came by TLS never goes on without it.
-    A page from the API's domain gets none: its browser does not trust their certificates, and DNS finds another node.
+    They use the scheme of the request in the ASGI `scope`, so that a page loaded over TLS never continues without it.
+    The set is empty for a page served from the API's domain: its browser does not trust the nodes' certificates, and
+    DNS provides the failover to another node.
     """
     if came_by_domain(scope):
         return frozenset()
@@ -53,7 +54,7 @@ def format_origin(scheme: str, node: Node, address: str | None = None) -> str:
 
 
 def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str]) -> Reply | None:
-    """Return the answer to a preflight request; None if the request is not one. `headers` are by lowercase name."""
+    """Return the response to a preflight request, or None for other requests. `headers` has lowercase names."""
     if method != "OPTIONS" or headers.get("origin") not in origins or "access-control-request-method" not in headers:
         return None
     allowed = {
@@ -65,7 +66,7 @@ def handle_preflight(method: str, headers: Mapping[str, str], origins: Set[str])
 
 
 def allow(answer: dict[str, str], origin: str | None, origins: Set[str]) -> None:
-    """Add the CORS headers for a page of `origin` to the headers in `answer`; none if `origins` is empty."""
+    """Add the CORS headers for `origin` to the response headers `answer`. Does nothing if `origins` is empty."""
     if not origins:
         return
     answer["Vary"] = ", ".join(filter(None, (answer.get("Vary"), "Origin")))

@@ -1,4 +1,4 @@
-"""The HTTP status and error code of every exception. No other module decides them.
+"""Maps every exception to its HTTP status and error code. No other module decides them.
 
 ApiError
 ├── InvalidRequest          400 invalid_request
@@ -61,14 +61,14 @@ from runtime.volumes.results import (
 log = structlog.get_logger()
 
 STORAGE_RETRY_S = 10.0
-"""Longer than the usual second, because it takes a while to free space on a full disk."""
+"""Retry-After for a full disk. It is longer than the usual second, because freeing space takes a while."""
 
 SCANNER_RETRY_S = 600.0
-"""A person must install something, so that clients must not repeat the request by themselves."""
+"""Retry-After for a missing image scanner. An operator must install it, so clients should not retry automatically."""
 
 
 class ApiError(Exception):
-    """Base of the exceptions that become an error response; `headers` are added to the response."""
+    """Base class of the exceptions that become an error response. `headers` are added to the response."""
 
     status = 500
     code = "internal_error"
@@ -80,7 +80,7 @@ class ApiError(Exception):
 
     @classmethod
     def from_message(cls, message: str, headers: Mapping[str, str]) -> ApiError:
-        """Return an error of this class with exactly this message and these headers, whatever its constructor takes."""
+        """Create an error of this class with exactly this message and these headers, bypassing its constructor."""
         error = cls.__new__(cls)
         ApiError.__init__(error, message, headers=headers)
         return error
@@ -91,7 +91,7 @@ class InvalidRequest(ApiError):
 
 
 class UnresolvedReference(InvalidRequest):
-    """A container would get a secret reference as literal text."""
+    """A secret reference has no value, so a container would receive it as literal text."""
 
 
 class AuthenticationFailed(ApiError):
@@ -102,7 +102,7 @@ class AuthenticationFailed(ApiError):
 
 
 class CodeRequired(AuthenticationFailed):
-    """The password is right, but the user has a second factor."""
+    """The password is correct, but the user must also give a two-factor authentication code."""
 
     code = "code_required"
 
@@ -132,11 +132,11 @@ class Conflict(ApiError):
 
 
 class Overtaken(Conflict):
-    """A concurrent write has changed what a request was decided on. The dispatcher runs the handler again."""
+    """A concurrent write changed the state that a request was based on. The dispatcher reruns the handler."""
 
 
 class ResponseLost(Conflict):
-    """A retry cannot get the response of the first request, which has taken effect."""
+    """The first request with this idempotency key took effect, but its response cannot be replayed to a retry."""
 
     code = "response_lost"
 
@@ -266,10 +266,10 @@ def translate_status(status: int) -> ApiError:
 
 
 def translate(error: BaseException) -> ApiError:
-    """Return the error that the client gets.
+    """Convert any exception into the ApiError that the client receives.
 
-    An unexpected one is logged under an id, and the client gets only the id. If a group has cancellations, the client
-    has left, and they are raised without its other errors.
+    An unexpected exception is logged under an ID, and the client sees only that ID. If an exception group contains
+    cancellations, the client has disconnected, and the cancellations are re-raised without the group's other errors.
     """
     if isinstance(error, BaseExceptionGroup):
         cancelled, others = error.split(trio.Cancelled)

@@ -1,4 +1,4 @@
-"""Decides when a node has been without a leader for so long that its streams must say so."""
+"""Decides when a node has been without a leader for so long that its streams must tell their clients."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from api.deps import ClusterView
 from api.http.errors import Unavailable
 
 CUT_OFF_AFTER_S = 5.0
-"""Longer than an ordinary election, which should end no stream."""
+"""This is longer than an ordinary election, which should not end any stream."""
 _MIN_PAUSE_S = 0.5
 
 
@@ -26,6 +26,6 @@ def compute_next_check_s(cluster: ClusterView) -> float:
 
 
 def require_live(cluster: ClusterView) -> None:
-    """Raise Unavailable if a new event stream would not be live."""
+    """Raise Unavailable if this node is cut off from the leader, so that a new event stream would get no events."""
     if is_cut_off(cluster):
         raise Unavailable(f"node {cluster.node_id} has no leader, so it gets no events; use another node")

@@ -1,7 +1,8 @@
-"""``?wait=<index>``: delays the response until the replica is past that index (as in Consul's blocking queries).
+"""Long polling with ``?wait=<index>``, as in Consul's blocking queries.
 
-With If-None-Match, it also waits until the response itself has changed, so that changes of other resources do not wake
-the client. A node without a leader responds early, so that the client learns that it is stale.
+The response is delayed until this node has applied a Raft log entry after that index. With If-None-Match, it also waits
+until the response itself has changed, so that changes to other resources do not wake the client. A node without a
+leader responds early, so that the client learns that its data is stale.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from consensus.replica.state_machine import StateMachine
 DEFAULT_S = 30.0
 LONGEST_S = 600.0
 SETTLE_S = 0.05
-"""Log entries often come in bursts. After this pause, one new response covers the whole burst."""
+"""Delay after a wake-up. Log entries often come in bursts, and one new response then covers the whole burst."""
 
 
 class LongPoll:
-    """The wait of one request. Raises InvalidRequest if `wait` or `timeout` has an invalid value.
+    """The long-poll state of one request. Raises InvalidRequest if `wait` or `timeout` is invalid.
 
     Attributes:
-        index: the log index before the answer was made. Of later entries, it may lack some.
+        index: the log index from before the response was built. The response may lack the effects of later entries.
     """
 
     def __init__(self, query: Query, fsm: StateMachine, closing: Closing, cluster: ClusterView) -> None:
@@ -43,13 +44,16 @@ class LongPoll:
         return self._after is not None
 
     async def wait_for_index(self) -> None:
-        """Return when the replica is past the requested index, or the time is up."""
+        """Wait until this node has applied an entry after the requested index, or the timeout expires."""
         if self._after is not None:
             await self._wait_past(self._after)
         self.index = self._fsm.index
 
     async def wait_for_change(self) -> bool:
-        """Return whether the answer may have changed; False if the time is up, or the client did not ask to wait."""
+        """Wait for another log entry, and return whether the response may have changed.
+
+        Returns False if the timeout expired, or the client did not ask to wait.
+        """
         if self._after is None or not await self._wait_past(self.index):
             return False
         with self._closing.wait_scope(SETTLE_S):

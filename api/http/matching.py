@@ -1,4 +1,4 @@
-"""Werkzeug's URL rules, without the part that builds URLs."""
+"""A Werkzeug URL rule that is used only for matching, to speed up the daemon's start."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from werkzeug.routing import Rule
 
 
 class MatchedRule(Rule):
-    """A rule from which no URL is built. Compiling the functions for that took a twentieth of a daemon's start."""
+    """A rule that compiles its URL builder only on demand. Compiling eagerly took 5 % of the daemon's start-up time."""
 
     def _compile_builder(self, append_unknown: bool = True) -> Callable[..., tuple[str, str]]:
         return MatchedRule._build_late

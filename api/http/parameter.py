@@ -1,4 +1,4 @@
-"""Query parameters as a route declares them."""
+"""Declarations of the query parameters that a route accepts."""
 
 from __future__ import annotations
 

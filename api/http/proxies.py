@@ -1,4 +1,4 @@
-"""Finds the client's address and scheme of requests that come through reverse proxies. Pure.
+"""Finds the client's address and scheme for requests that come through reverse proxies. Pure.
 
 Each proxy appends the address from which it received the request to `Forwarded` (RFC 7239) or `X-Forwarded-For`.
 Clients can forge the beginning of these lists, so they are read from the end, and only as far as trusted proxies wrote
@@ -29,10 +29,10 @@ _PORT = re.compile(r"(?<=[\]0-9]):[0-9]{1,5}\Z")
 
 
 def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the ASGI `scope` of a request from the node's own proxy as if the client had connected itself, by TLS.
+    """Rewrite the ASGI `scope` of a request from the node's own proxy as a direct TLS connection from the client.
 
-    That proxy always overwrites `X-Real-IP`, and passes on only HTTPS. It has already judged the headers of proxies
-    before it, so they are dropped.
+    That proxy always overwrites `X-Real-IP`, and forwards only HTTPS. It has already evaluated the headers of any
+    proxies in front of it, so those are dropped.
     """
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
     client = _read(",".join(_read_header(headers, _X_REAL_IP)))
@@ -48,7 +48,7 @@ def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def unwrap_from_run(scope: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the ASGI `scope` of a request that a run of this node has sent. It has no client's address."""
+    """Mark an ASGI `scope` as coming from a pipeline run on this node. Such a request has no client address."""
     return {**scope, "client": None, _FROM_RUN: True}
 
 
@@ -79,7 +79,7 @@ def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) ->
 
 
 def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> str:
-    """Return ``https`` if the client has used TLS, else ``http``. A trusted proxy says so in its headers."""
+    """Return ``https`` if the client used TLS, and ``http`` otherwise. A trusted proxy's headers are believed."""
     peer = _read(str(scope["client"][0])) if scope.get("client") else None
     if peer is not None and _is_trusted(peer, trusted):
         headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
@@ -90,7 +90,7 @@ def find_client_scheme(scope: Mapping[str, Any], trusted: Sequence[Network]) -> 
 
 
 def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bool:
-    """Return whether the request has crossed a network without TLS: to this node, or to a trusted proxy before it."""
+    """Return whether the request crossed a network without TLS, either to this node or to a trusted proxy."""
     if not scope.get("client"):
         return False
     if scope["scheme"] not in _SECURE and not _is_this_machine(str(scope["client"][0]), scope):
@@ -101,7 +101,10 @@ def travels_in_clear(scope: Mapping[str, Any], trusted: Sequence[Network]) -> bo
 
 
 def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
-    """Return a program that connects to an address of its own machine has that address as its source."""
+    """Return whether the client address `text` belongs to this machine.
+
+    A program that connects to one of its own machine's addresses has that address as its source.
+    """
     address, own = _read(text), _read(str(scope["server"][0])) if scope.get("server") else None
     return address is not None and (address.is_loopback or address == own)
 
@@ -109,7 +112,7 @@ def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
 def _find_client(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
     """Return the last untrusted address in `hops`.
 
-    If a hop is hidden or malformed, the address of the proxy that wrote it.
+    If a hop is hidden or malformed, return the address of the proxy that wrote it.
     """
     for hop in reversed(hops):
         if not _is_trusted(peer, trusted) or (before := _read(hop)) is None:
@@ -123,7 +126,7 @@ def _is_trusted(address: Address, trusted: Sequence[Network]) -> bool:
 
 
 def _read(text: str) -> Address | None:
-    """Parse an address with or without port and brackets; None for other text, such as ``unknown`` or ``_hidden``."""
+    """Parse an IP address with optional port and brackets. Returns None for text such as ``unknown``."""
     if text.count(":") == 1 or text.startswith("["):
         text = _PORT.sub("", text)
     try:

@@ -12,7 +12,7 @@ from api.http.errors import InvalidRequest, PayloadTooLarge, RequestTimeout
 from api.http.query import Query
 
 BODY_TIMEOUT_S = 60.0
-"""The longest time for receiving a body that is read as a whole."""
+"""The timeout for receiving a body that is read as a whole."""
 
 
 class Request:
@@ -43,9 +43,9 @@ class Request:
 
 
 class IncomingBody:
-    """A request's body, read from the connection on demand, so that a client cannot send faster than it is read.
+    """A request body that is read from the connection on demand, which applies backpressure to the client.
 
-    Iterate over the pieces, or call `whole`.
+    Iterate over its chunks, or call `read_all`.
     """
 
     def __init__(self, receive: Callable[[], Awaitable[Any]], content_length: str | None) -> None:
@@ -68,7 +68,7 @@ class IncomingBody:
         raise StopAsyncIteration
 
     async def read_all(self, most_bytes: int) -> bytes:
-        """Return the complete body, which is kept for further calls. Raises PayloadTooLarge, RequestTimeout."""
+        """Read the complete body, and cache it for later calls. Raises PayloadTooLarge and RequestTimeout."""
         if self._whole is None:
             too_large = PayloadTooLarge(f"the request's body is too large: expected at most {most_bytes} bytes")
             if self._content_length is not None and int(self._content_length) > most_bytes:

@@ -1,4 +1,4 @@
-"""The results of handlers, the JSON envelope, and the reply that is sent to the client."""
+"""The result types of API handlers, the JSON envelope, and the HTTP reply that is sent to the client."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ _encoder = msgspec.json.Encoder()
 
 
 class Response(Struct, frozen=True):
-    """A JSON result; `data` is sent inside the envelope."""
+    """A handler's JSON result. `data` is sent inside the standard envelope."""
 
     data: Any
     status: int = 200
 
 
 class Raw(Struct, frozen=True):
-    """A result that is sent unchanged. `digest`: the digest of `body` if it is known, else ""."""
+    """A handler's result that is sent as is, without an envelope. `digest` is the body's digest, or "" if unknown."""
 
     body: bytes
     content_type: str
@@ -32,7 +32,7 @@ class Raw(Struct, frozen=True):
 
 
 StreamedBody = AbstractAsyncContextManager[AsyncIterator[bytes]]
-"""A body that is produced while it is sent. An exception on entering it still becomes an error response."""
+"""A body that is generated while it is sent. An exception on entering it still becomes an error response."""
 
 
 class Stream(Struct, frozen=True):
@@ -52,7 +52,7 @@ class Message(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The result of a change: a message, and the `name` or `id` of the changed resource.
 
     Attributes:
-        warnings: what the change does that may not be meant.
+        warnings: effects of the change that the user may not have intended.
     """
 
     name: str | None = None

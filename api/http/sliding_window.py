@@ -1,7 +1,8 @@
-"""A rate limit with a sliding window. Pure: callers pass the time.
+"""A sliding-window rate limiter. Pure: callers pass in the time.
 
-Each key has two counters, for the current and for the previous window. The previous one counts in proportion to its
-overlap with the sliding window. So a key takes only a few bytes, and no burst can pass at the edge of a window.
+Each key has two counters, one for the current fixed window and one for the previous. The previous counter is weighted
+by its overlap with the sliding window. A key therefore needs only a few bytes, and no burst can slip through at a
+window boundary.
 """
 
 from __future__ import annotations
@@ -12,12 +13,13 @@ from collections import OrderedDict
 from msgspec import Struct
 
 MAX_KEYS = 10_000
-# Dividing unix time by the window's length has an error of about 1e-8 windows. Times the count, that is far below this.
+# Dividing Unix time by the window length has an error of about 1e-8 windows. Multiplied by the count, that stays far
+# below this tolerance.
 _ROUNDING = 1e-3
 
 
 class Budget(Struct, frozen=True):
-    """The rest of a limit after a request.
+    """The remaining rate limit allowance after a request.
 
     Attributes:
         reset_s: seconds until the current window ends.
@@ -41,7 +43,7 @@ class _Counter(Struct):
 
 
 class SlidingWindow:
-    """Allows `limit` requests per key in any `window_s`. Keeps counters only for the `max_keys` most recent keys."""
+    """A limiter that allows `limit` requests per key in any `window_s`. It tracks the `max_keys` most recent keys."""
 
     def __init__(self, limit: int, window_s: float, *, max_keys: int = MAX_KEYS) -> None:
         self.limit = limit
@@ -50,7 +52,10 @@ class SlidingWindow:
         self._counters: OrderedDict[str, _Counter] = OrderedDict()
 
     def spend(self, key: str, now_s: float, *, cost: int = 1) -> Budget:
-        """Count a request of `key` as `cost` requests. A refused one is not counted; `cost` 0 is always allowed."""
+        """Count a request for `key` with weight `cost`, and return the remaining budget.
+
+        A refused request is not counted. A `cost` of 0 is always allowed.
+        """
         counter = self._get_counter(key, now_s)
         passed = now_s / self._window_s - counter.window
         used = counter.count + counter.before * (1 - passed)
@@ -61,7 +66,7 @@ class SlidingWindow:
         return Budget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
 
     def refund(self, key: str, cost: int) -> None:
-        """Take back a request of `key` that `spend` has counted, unless its counter was reset since."""
+        """Undo a request for `key` that `spend` counted, unless the counter has been reset since."""
         if (counter := self._counters.get(key)) is not None:
             counter.count = max(0, counter.count - cost)
 
@@ -80,7 +85,7 @@ class SlidingWindow:
 
     def _compute_retry_after_s(self, counter: _Counter, passed: float, cost: int) -> float:
         if counter.count + cost > self.limit:
-            # Wait for the next window, and there until the sliding window has left enough of this one behind.
+            # Wait for the next window, and then until enough of this window's count has slid out.
             expired = 1 - (self.limit - cost) / max(counter.count, 1)
             return (1 - passed + max(0.0, expired)) * self._window_s
         needed = 1 - (self.limit - cost - counter.count) / max(counter.before, 1)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 
 def parse_time(text: str) -> float:
-    """Return Unix time in seconds from an RFC 3339 timestamp (UTC if it has no zone) or from a number of unix seconds.
+    """Parse an RFC 3339 timestamp (UTC if it has no zone) or a number of Unix seconds, and return Unix seconds.
 
     Raises:
         ValueError: `text` is neither.

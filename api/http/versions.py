@@ -9,7 +9,7 @@ _KNOWN = frozenset((*VERSIONS, "1"))
 
 
 def check(accept: str | None) -> None:
-    """Accept headers without a version, which get the newest one.
+    """Check the API version in an Accept header. A header without a version gets the newest one.
 
     Raises:
         NotAcceptable: every media range requests an unknown version.

@@ -1,11 +1,11 @@
-"""Protocols for the daemon services in `hivemind` that the API uses.
+"""Interfaces through which the API calls the daemon's services in `hivemind`.
 
-cloud.py      the interface to cloud providers, called on the leader; `hivemind/cloud` implements it
+cloud.py      cloud provider operations, which run on the leader; `hivemind/cloud` implements them
 cloud_instance.py  cloud provider responses and errors
-exports.py    the interface to the exports of all nodes; `hivemind/observability` implements it
-installer.py  provides the program for new machines
-reboots.py    the check before a reboot of machines; `hivemind/reboots` serves it
-tracing.py    the interface to traces: spans of requests, and of what they cause
-upgrade.py    the services of the node that upgrades the cluster
-upkeep.py     the interface for cluster maintenance
+exports.py    the status of each node's telemetry exports; `hivemind/exports` implements it
+installer.py  serves the install script and the Hivemind build to new machines
+reboots.py    the safety check before machines are rebooted; `hivemind/reboots` serves it
+tracing.py    tracing spans for requests and the work that they cause
+upgrade.py    the RPC services of the node that drives a cluster upgrade
+upkeep.py     cluster maintenance: leadership transfer, node removal and state backups
 """

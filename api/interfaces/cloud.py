@@ -1,4 +1,4 @@
-"""The interface to cloud providers, which the leader asks; `hivemind/cloud` implements it."""
+"""The API's interface to cloud providers. Calls run on the leader, and `hivemind/cloud` implements them."""
 
 from __future__ import annotations
 
@@ -13,28 +13,33 @@ PowerChange = Literal["start", "stop"]
 
 
 class CloudGateway(Protocol):
-    """`provider` is the name of a configured provider. All methods raise CloudError and GatewayError."""
+    """Operations on cloud providers, where `provider` is the name of a configured provider.
+
+    All methods may raise CloudError and GatewayError.
+    """
 
     async def check(self, provider: CloudProvider) -> None:
-        """Return if the provider accepts the credentials and the region."""
+        """Verify that the provider accepts the credentials and the region."""
         ...
 
     async def check_address(self, row: FloatingAddress) -> None:
-        """Return if the provider has the address, no machine outside the cluster uses it, and a node can take it."""
+        """Verify that the floating address exists, is not used outside the cluster, and can be assigned to a node."""
         ...
 
     async def instances(self, provider: str = "") -> FoundInstances:
-        """Return those of one provider, or of all."""
+        """List the instances of one provider, or of all providers."""
         ...
 
     async def rehearse(self, name: str, spec: MachineSpec) -> None:
-        """Return if the provider would create the machine, as far as it tells."""
+        """Do a dry run of creating the machine, and raise any error that the provider reports in advance."""
         ...
 
     async def change_power(self, provider: str, instance_id: str, change: PowerChange) -> None: ...
 
     async def types(self, provider: str, *, needs_prices: bool = False) -> OfferedTypes:
-        """List the provider's instance types. With `needs_prices`, the answer may take longer to have prices."""
+        """List the provider's instance types. With `needs_prices`, the call may take longer in order to include
+        prices.
+        """
         ...
 
     async def ssh_keys(self, provider: str) -> list[SshKey]: ...

@@ -1,4 +1,4 @@
-"""What cloud providers answer: machines, their types, networks and SSH keys, and errors."""
+"""Data types for cloud provider responses: instances, instance types, networks, SSH keys and errors."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ InstanceState = Literal["pending", "running", "stopping", "stopped", "deleting",
 
 
 class CloudError(Exception):
-    """A provider did not do what it was asked for. The text has its own words, and no credentials."""
+    """A cloud provider request failed. The message quotes the provider, and contains no credentials."""
 
 
 class CloudRefusal(CloudError):
-    """The provider refused, and would again: a wrong value or login, or an exhausted quota."""
+    """A permanent refusal by the provider, such as an invalid value, wrong credentials or an exhausted quota."""
 
 
 class CloudMissing(CloudRefusal):
-    """The provider does not have what the request names."""
+    """The resource that the request names does not exist at the provider."""
 
 
 class CloudAway(CloudError):
-    """The provider did not answer, or asks for a pause of `retry_after_s`.
+    """The provider is unreachable, or asks the caller to wait for `retry_after_s`.
 
-    Unless it was `refused`, the request may have had its effect.
+    Unless `refused` is set, the request may have taken effect.
     """
 
     def __init__(self, message: str, *, retry_after_s: float = 0.0, refused: bool = False) -> None:
@@ -34,12 +34,12 @@ class CloudAway(CloudError):
 
 
 class Instance(Struct, frozen=True, kw_only=True):
-    """A machine at a provider.
+    """A virtual machine at a cloud provider.
 
     Attributes:
-        created_at: in ISO 8601, or "".
-        tags: without those that mark Hivemind's own machines.
-        cluster, operation: these marks; "" on other machines.
+        created_at: the creation time in ISO 8601, or "".
+        tags: the machine's tags, except those that mark it as created by Hivemind.
+        cluster, operation: the values of those marker tags; "" on other machines.
     """
 
     id: str
@@ -57,11 +57,11 @@ class Instance(Struct, frozen=True, kw_only=True):
 
 
 class InstanceType(Struct, frozen=True, kw_only=True):
-    """A size of machines.
+    """A machine size that a provider offers.
 
     Attributes:
         architecture: ``amd64`` or ``arm64``.
-        hourly_price: in `currency`, of an on-demand Linux machine; None if the provider does not report it.
+        hourly_price: the on-demand price of a Linux machine, in `currency`; None if the provider does not report it.
     """
 
     name: str
@@ -74,14 +74,14 @@ class InstanceType(Struct, frozen=True, kw_only=True):
 
 
 class OfferedTypes(Struct, frozen=True):
-    """What a provider offers. `price_problem`: why it has no prices; "" if that is normal."""
+    """The instance types that a provider offers. `price_problem` explains unexpectedly missing prices, or is ""."""
 
     types: list[InstanceType]
     price_problem: str = ""
 
 
 class CloudNetwork(Struct, frozen=True, kw_only=True):
-    """A network or subnet for machines. `id` is the value for `network`."""
+    """A network or subnet for machines. Pass its `id` as a machine's `network`."""
 
     id: str
     name: str
@@ -90,7 +90,7 @@ class CloudNetwork(Struct, frozen=True, kw_only=True):
 
 
 class SshKey(Struct, frozen=True, kw_only=True):
-    """An SSH key at a provider. `id` is the value for `ssh_keys`."""
+    """An SSH key stored at a provider. Pass its `id` in a machine's `ssh_keys`."""
 
     id: str
     name: str
@@ -98,14 +98,14 @@ class SshKey(Struct, frozen=True, kw_only=True):
 
 
 class ProviderTrouble(Struct, frozen=True):
-    """Why a provider's instances, or its prices, are missing from a list."""
+    """The error that explains why a provider's instances or prices are missing from a list."""
 
     provider: str
     message: str
 
 
 class FoundInstances(Struct, frozen=True):
-    """The instances of each provider by its name, and the providers that did not answer."""
+    """The instances of each provider, keyed by provider name, and the errors of providers that did not respond."""
 
     instances: dict[str, list[Instance]]
     troubles: list[ProviderTrouble]

@@ -1,4 +1,7 @@
-"""The interface to the exports of all nodes; `hivemind/observability` implements it."""
+"""The API's interface to the exports of metrics, traces, logs and alerts to external systems.
+
+`hivemind/exports` implements it.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,12 @@ ExportState = Literal["off", "working", "failing"]
 
 
 class ExportStatus(Struct, frozen=True, kw_only=True):
-    """The state of an export on one node.
+    """The status of one export on one node.
 
     Attributes:
-        message: the reason if it fails, otherwise details.
-        sent: how many items the other system has taken since the daemon started.
-        dropped: how many were lost because it was away for too long, or because it refused them.
+        message: the reason if the export is failing, and otherwise details.
+        sent: the number of items that the target has accepted since the daemon started.
+        dropped: the number of items lost because the target was unreachable for too long, or rejected them.
     """
 
     name: ExportName
@@ -30,15 +33,15 @@ class ExportStatus(Struct, frozen=True, kw_only=True):
 
 class ExportGateway(Protocol):
     async def status(self, node_id: str) -> list[ExportStatus]:
-        """Return the exports of a node. Raises GatewayErrors."""
+        """Return the status of each export on a node. Raises GatewayErrors."""
         ...
 
     async def test(self, name: ExportName) -> str:
-        """Send an item from this node. Returns why the target did not take it; "" if it did."""
+        """Send a test item from this node. Returns the reason if the target did not accept it, or else ""."""
         ...
 
     async def test_receiver(self, receiver: AlertReceiver) -> str:
-        """Send a test message from the leader. Returns why the receiver did not take it; "" if it did.
+        """Send a test alert from the leader. Returns the reason if the receiver did not accept it, or else "".
 
         Raises GatewayErrors.
         """

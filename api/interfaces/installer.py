@@ -1,4 +1,4 @@
-"""What the API needs to give new machines the program."""
+"""The interface through which the API serves the install script and the Hivemind build to new machines."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from msgspec import Struct
 
 
 class Program(Struct, frozen=True):
-    """The archive of the program that this node runs.
+    """An archive of the Hivemind build that this node runs.
 
     Attributes:
-        headers: prove to the holder of a join token that the archive is from the token's cluster.
+        headers: response headers that prove to the holder of a join token that the archive comes from the token's
+            cluster.
     """
 
     size_bytes: int
@@ -23,7 +24,7 @@ class Program(Struct, frozen=True):
 
 class Installer(Protocol):
     def script(self, scheme: str, host: str) -> bytes:
-        """Return the install script for a machine that reaches this node as `host`, which may have a port."""
+        """Return the install script for a machine that reaches this node as `host`, which may include a port."""
         ...
 
     def script_for_own_address(self) -> bytes:
@@ -31,5 +32,5 @@ class Installer(Protocol):
         ...
 
     async def program(self, nonce: str) -> Program:
-        """Return the archive of the program. Raises consensus.errors.Unavailable."""
+        """Return the archive of this node's Hivemind build. Raises consensus.errors.Unavailable."""
         ...

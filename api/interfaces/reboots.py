@@ -1,4 +1,4 @@
-"""The check before a reboot of machines; `hivemind/reboots` serves it on every node."""
+"""The safety check that runs before machines are rebooted. `hivemind/reboots` serves it on every node."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from runtime.peers.nodes import Service
 
 
 class RebootObstacles(Struct, frozen=True):
-    """The reasons against a reboot, as sentences without a full stop.
+    """The reasons not to reboot, each as a sentence without a final period.
 
     Attributes:
-        problems: why it cannot be done.
-        gaps: what it would interrupt. A user may accept these.
+        problems: blockers that make the reboot impossible.
+        gaps: the downtime that the reboot would cause. A user may accept this.
     """
 
     problems: list[str]
@@ -20,4 +20,4 @@ class RebootObstacles(Struct, frozen=True):
 
 
 CHECK_REBOOT = Service("reboot.check", list[str], RebootObstacles)
-"""Takes the ids of the nodes, and asks their machines."""
+"""Takes the IDs of the nodes to reboot, and checks their machines."""

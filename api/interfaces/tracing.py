@@ -1,4 +1,4 @@
-"""The interface to traces: spans of requests, and of what they cause. `hivemind/exports` implements it."""
+"""The API's tracing interface: spans for requests and the work they cause. `hivemind/exports` implements it."""
 
 from __future__ import annotations
 
@@ -7,22 +7,23 @@ from typing import Protocol
 
 
 class Tracer(Protocol):
-    """Both contexts yield the text that identifies their span in log entries and in further spans.
+    """Creates tracing spans.
 
-    It is "" if the request is not traced.
+    Both context managers yield a string that identifies their span, for use in log entries and as the parent of further
+    spans. It is "" if the request is not traced.
     """
 
     def request(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
-        """Open the span of a request. `traceparent`: the client's header (W3C Trace Context)."""
+        """Open the span of a request. `traceparent` is the client's W3C Trace Context header."""
         ...
 
     def span(self, name: str, parent: str) -> AbstractContextManager[str]:
-        """Open a span within `parent`."""
+        """Open a child span of `parent`."""
         ...
 
 
 class NoTracer:
-    """Traces nothing."""
+    """A no-op tracer."""
 
     def request(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
         return nullcontext("")

@@ -1,6 +1,6 @@
-"""The services of the node that upgrades the cluster to its own program; `hivemind/upgrade` serves them.
+"""RPC services of the node that upgrades the cluster to its own build. `hivemind/upgrade` serves them.
 
-Their callers run other versions by their nature, so the Structs only ever gain fields with defaults.
+Their callers necessarily run other versions, so these Structs may only ever gain fields with defaults.
 """
 
 from __future__ import annotations
@@ -15,11 +15,14 @@ from runtime.peers.responses import ErrorFamily
 
 
 class UpgradeRefused(Exception):
-    """Nothing was changed; the text has all reasons."""
+    """The upgrade request was refused, and nothing was changed. The message lists all reasons."""
 
 
 class UpgradeStatus(enum.StrEnum):
-    """`PLANNED` is a dry run. After an `INCOMPLETE` upgrade, only nodes that need a person's command are left."""
+    """The status of a cluster upgrade.
+
+    `PLANNED` is a dry run. `INCOMPLETE` means that the only nodes left must be upgraded manually.
+    """
 
     PLANNED = "planned"
     RUNNING = "running"
@@ -30,7 +33,10 @@ class UpgradeStatus(enum.StrEnum):
 
 
 class NodeUpgradeStatus(enum.StrEnum):
-    """`CURRENT` nodes had the program before the upgrade. `MANUAL` ones need a person's command."""
+    """The status of one node in a cluster upgrade.
+
+    `CURRENT` nodes already ran the new build before the upgrade. `MANUAL` nodes need an operator to run a command.
+    """
 
     CURRENT = "current"
     WAITING = "waiting"
@@ -42,14 +48,15 @@ class NodeUpgradeStatus(enum.StrEnum):
 
 
 class NodeUpgrade(Struct, frozen=True, kw_only=True):
-    """One node of an upgrade.
+    """One node's part in a cluster upgrade.
 
     Attributes:
-        method: how it was installed: script, deb, uv, container, clone or other; "" if its version does not say.
-        version: before the upgrade.
+        method: how Hivemind was installed: script, deb, uv, container, clone or other; "" if the node's version does
+            not report it.
+        version: the node's version before the upgrade.
         digest: identifies its Hivemind build before the upgrade; "" if its version does not report one.
-        command: upgrades a node with the status `manual`, as root on its machine.
-        log: the last log lines of the new version on a node that has rolled back.
+        command: for a node with the status `manual`, the command that upgrades it when run as root on its machine.
+        log: for a node that rolled back, the last log lines of the new version.
     """
 
     node_id: str
@@ -66,11 +73,12 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     """An upgrade of all nodes to the Hivemind build of the node `source`.
 
     Attributes:
-        id: "" for a dry run.
-        version: of the new build.
-        digest: identifies the new build, even among builds of one version.
-        backup: the file on the source's machine with the cluster's state before the upgrade; null if none was needed.
-        nodes: all members. Waiting ones are in upgrade order, which changes with the leader.
+        id: the upgrade's ID; "" for a dry run.
+        version: the version of the new build.
+        digest: identifies the new build, even among builds of the same version.
+        backup: the file on the source node's machine that holds the cluster state from before the upgrade; null if none
+            was needed.
+        nodes: all members. Waiting nodes are listed in upgrade order, which changes with the leader.
     """
 
     id: str
@@ -87,20 +95,24 @@ class Upgrade(Struct, frozen=True, kw_only=True):
 
 
 class UpgradeRequest(Struct, frozen=True, kw_only=True):
-    """`source`: the node whose program all get; None: the called node finds the one with the newest."""
+    """A request to start a cluster upgrade.
+
+    `source` is the node whose build all nodes receive. If it is None, the called node picks the node with the newest
+    build.
+    """
 
     source: str | None = None
     dry_run: bool = False
 
 
 class LastUpgrade(Struct, frozen=True):
-    """The last upgrade whose source was the answering node."""
+    """The most recent upgrade for which the responding node was the source."""
 
     upgrade: Upgrade | None = None
 
 
 _ERRORS = ErrorFamily(UpgradeRefused, NodeUnreachable, {})
 START_UPGRADE = Service("upgrade.start", UpgradeRequest, Upgrade, 180.0, _ERRORS)
-"""Answers when the state is backed up. Raises UpgradeRefused, NodeUnreachable."""
+"""Starts an upgrade, and responds once the state is backed up. Raises UpgradeRefused and NodeUnreachable."""
 CANCEL_UPGRADE = Service("upgrade.cancel", NOTHING, Upgrade, 10.0, _ERRORS)
 READ_UPGRADE = Service("upgrade.read", NOTHING, LastUpgrade, 4.0)

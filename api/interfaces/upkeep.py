@@ -1,4 +1,7 @@
-"""The interface for maintenance of the whole cluster; `hivemind/api_server/upkeep.py` implements it."""
+"""The API's interface for cluster maintenance: leadership transfer, node removal and state backups.
+
+`hivemind/api_server/upkeep.py` implements it.
+"""
 
 from __future__ import annotations
 
@@ -8,15 +11,15 @@ from typing import Protocol
 
 
 class LeadershipKept(Exception):
-    """The leadership cannot be transferred to the requested node; the text says why."""
+    """Leadership cannot be transferred to the requested node. The message says why."""
 
 
 class LeaveRefused(Exception):
-    """The node refused to leave the cluster; the text says why."""
+    """The node refused to leave the cluster. The message says why."""
 
 
 class ClusterUpkeep(Protocol):
-    """Maintenance of the whole cluster, by the leader or by this node."""
+    """Cluster-wide maintenance operations, executed by the leader or by this node."""
 
     async def transfer_leadership(self, to: str | None) -> str:
         """Transfer the leadership to the node `to`, or to the most up-to-date voter. Returns the new leader's id.
@@ -28,14 +31,14 @@ class ClusterUpkeep(Protocol):
         ...
 
     async def request_leave(self, node_id: str) -> None:
-        """Ask a node to drain, leave and remove everything of Hivemind's. Return when the node has agreed.
+        """Ask a node to drain, leave the cluster and remove all of Hivemind. Returns once the node has agreed.
 
         Raises NodeUnreachable, LeaveRefused.
         """
         ...
 
     def backup(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        """Open the replicated state at one log index, as a file for `hivemind admin restore`.
+        """Stream a backup of the replicated state at one log index, as a file for `hivemind admin restore`.
 
         Raises:
             consensus.errors.Unavailable: on entering the context, if the backup cannot be made now.

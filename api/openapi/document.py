@@ -65,7 +65,10 @@ _ANSWER_HEADERS = {
 
 
 def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[SocketRoute] = ()) -> dict[str, Any]:
-    """The complete document as JSON values. OpenAPI cannot describe WebSockets, so an extension has `sockets`."""
+    """Build the complete OpenAPI document as JSON values.
+
+    OpenAPI cannot describe WebSockets, so `sockets` are listed in an extension.
+    """
     table = tuple(routes)
     types: list[Any] = [ErrorEnvelope, Pagination, *(kind for kind, _ in EVENTS.values())]
     for route in table:
@@ -101,7 +104,10 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
 
 
 def _event_schemas(schema_of: Mapping[Any, Any]) -> dict[str, Any]:
-    """Responses keep the open `EventItem`, so that generated clients accept the events of newer servers."""
+    """Return the schema `KnownEvent`, a union of all event types in this version.
+
+    Responses still use the open `EventItem`, so that generated clients accept events from newer servers.
+    """
     variants = [
         {
             "type": "object",
@@ -225,7 +231,7 @@ def _header_parameters(route: Route[Any]) -> list[dict[str, Any]]:
     if classify_effects(route) is not Effects.UNTRACKED:
         names["Idempotency-Key"] = "retries with the same key, at any node, act only once and get the first response"
     elif route.method == "POST" and route.replicated:
-        # Clients that were generated from released documents have this parameter.
+        # Keep the parameter, because clients generated from released documents have it.
         names["Idempotency-Key"] = "ignored"
     if not route.reads and route.subject is not None:
         names["If-Match"] = "the resource's ETag: 412 if the resource has changed since"
@@ -241,7 +247,7 @@ def _success(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     if route.media_type != JSON:
         response["content"] = {route.media_type: {"schema": {"type": "string"}}}
         if not route.media_type.startswith("text/"):
-            # Generators drop a response if they know none of its media types.
+            # Client generators drop a response if they recognise none of its media types.
             response["content"] |= _BYTES
         return response
     if route.listing is not None:

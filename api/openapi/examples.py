@@ -1,4 +1,7 @@
-"""Generates example values for types. Well-known field names have fixed examples; others follow from the type."""
+"""Generates example values for the OpenAPI document.
+
+Well-known field names have fixed examples. Other examples are derived from the field's type.
+"""
 
 from __future__ import annotations
 
@@ -245,11 +248,11 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
         "mappings": [{"provider_group": "acme"}],
     },
 }
-"""Complete examples for types for which a generated value of each field would not make sense."""
+"""Complete examples for the types where generating each field separately would produce nonsense."""
 
 
 def example_of(annotation: Any) -> Any:
-    """An example of that type as a JSON value."""
+    """Return an example of the type `annotation` as a JSON value."""
     return _of(inspect.type_info(annotation), "")
 
 
@@ -298,7 +301,7 @@ def _text(kind: inspect.StrType, name: str) -> str:
 
 
 def _named(kind: inspect.Type, name: str) -> Any:
-    """The example for a well-known field name if it fits the type, else None."""
+    """Return the fixed example for a well-known field name if it matches the type, or else None."""
     if name.endswith(("_at", "last_check", "last_seen", "last_used", "updated", "_time")):
         value: Any = _TIME
     elif name in _BY_NAME:

@@ -20,7 +20,7 @@ details,h2{border-color:#333c48}a{color:#7db7f5}}
 
 
 def render(document: dict[str, Any]) -> str:
-    """The HTML page for a `document` from `api.openapi.document.build`."""
+    """Render a `document` from `api.openapi.document.build` as an HTML page."""
     return "".join(_parts(document))
 
 

@@ -15,7 +15,10 @@ from msgspec import inspect
 
 _PREFIX = "#/components/schemas/"
 _ALIASES = {"consensus.model.service.ServiceChange": "ServiceChange"}
-"""Released schema names, and the schemas that replaced them. An alias is a copy, since a reference gets no class."""
+"""Maps released schema names to the schemas that replaced them.
+
+An alias is a full copy, because generators create no class for a mere reference.
+"""
 
 
 def build_schemas(types: Sequence[Any]) -> tuple[dict[Any, Any], dict[str, Any]]:

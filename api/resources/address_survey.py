@@ -1,4 +1,4 @@
-"""Asks nodes which floating addresses they hold, which the replicated state does not say."""
+"""Queries nodes for the floating addresses that they currently hold, which the replicated state does not record."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from runtime.peers.nodes import Nodes
 
 
 class AddressSurvey:
-    """The answers of the nodes for one response, which is made twice, as with a `MirrorSurvey`.
+    """Collects the nodes' floating address statuses for one API response.
+
+    As with `MirrorSurvey`, the response is built twice: the first pass records what it needs, and the second uses the
+    fetched data.
 
     Attributes:
         is_wanted: whether the response shows a floating address.
@@ -27,14 +30,14 @@ class AddressSurvey:
         self.is_wanted = False
 
     def read(self) -> Mapping[str, Mapping[str, AddressStatus]]:
-        """Return the statuses by node and address, of the nodes that have answered."""
+        """Mark the statuses as needed, and return those fetched so far, keyed by node and address."""
         self.is_wanted = True
         return self._answers
 
     async def fetch(self, nodes: Nodes, members: Mapping[str, MemberView], timeout_s: float) -> None:
-        """Ask all nodes that gossip does not doubt: one that is no candidate any more may still have an address.
+        """Query every node that gossip considers alive, since even a former candidate may still hold an address.
 
-        Gossip decides, because the replicated status of a node stays as it is while there is no leader.
+        Gossip decides, because a node's replicated status does not change while there is no leader.
         """
 
         async def ask(node_id: str) -> None:

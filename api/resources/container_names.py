@@ -1,4 +1,4 @@
-"""Finds the container that a client means by a short name, such as ``web`` or ``web.2`` for ``web.2.d05bb500bb``."""
+"""Resolves short container names, such as ``web`` or ``web.2`` for ``web.2.d05bb500bb``."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ _NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>[0-9]{1,9})")
 
 
 def resolve_container_id(state: State, reference: str, find: Callable[[str, str], str | None]) -> str:
-    """Return the id of the container that `reference` means; `reference` itself where there is none.
+    """Resolve `reference` to a container ID, or return it unchanged if nothing matches.
 
-    The name of an app or a job means its first container, and NAME.N or NAME-N the one in slot N. Running containers
-    come before others, and newer before older ones. Ids and names come before numbers: ``web-1`` is the app of that
-    name, if there is one.
+    An app's or job's name means its first container, and NAME.N or NAME-N means the container in slot N. Running
+    containers are preferred to others, and newer to older. IDs and names take precedence over slot numbers: ``web-1``
+    means the app of that name, if one exists.
 
     Args:
-        find: finds the key of a row by its table and name, as `Names.find`.
+        find: looks up a row's key by table and name, like `Names.find`.
     """
     if reference in state.tasks:
         return reference

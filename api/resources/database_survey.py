@@ -1,4 +1,4 @@
-"""Asks nodes what they see of their database servers, which the replicated state does not say."""
+"""Queries nodes for the live status of their database servers, which the replicated state does not record."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ from runtime.volumes.results import VolumeError
 
 
 class DatabaseSurvey:
-    """The answers for one response, which is made twice as with `MirrorSurvey`."""
+    """Collects the status of database servers for one API response.
+
+    As with `MirrorSurvey`, the response is built twice: the first pass records what it needs, and the second uses the
+    fetched data.
+    """
 
     def __init__(self) -> None:
         self._wanted: dict[str, dict[str, None]] = {}
@@ -24,12 +28,14 @@ class DatabaseSurvey:
         return bool(self._wanted)
 
     def read(self, node_id: str, app: str) -> ServerStatus | None:
-        """Return None if the node has not answered, or runs no such server."""
+        """Mark a server's status as needed, and return it; None if the node has not responded or runs no such
+        server.
+        """
         self._wanted.setdefault(node_id, {})[app] = None
         return self._answers.get((node_id, app))
 
     async def fetch(self, nodes: Nodes, members: Mapping[str, MemberView], timeout_s: float) -> None:
-        """Ask the wanted nodes, except those that gossip doubts."""
+        """Query the nodes that `read` asked about, except those that gossip does not consider alive."""
 
         async def ask(node_id: str, apps: list[str]) -> None:
             try:

@@ -1,4 +1,4 @@
-"""Where a route has its effects, which decides how it is retried with an Idempotency-Key."""
+"""Classifies the side effects of API routes, which decides how a retry with an Idempotency-Key is handled."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ IGNORING_KEYS = frozenset(
         "POST /variables/parse",
     }
 )
-"""Queries that are sent by POST, and the build, whose response is a stream."""
+"""Routes that ignore the Idempotency-Key: read-only queries sent by POST, and the build, which streams."""
 _ONLY_PROPOSING = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
-"""Prefixes of routes that are not `replicated` only because they make a batch of their own."""
+"""Path prefixes of routes that only propose a command, but are not `replicated` since they build their own batch."""
 _ENDING_WITH_COMMIT = frozenset({"POST /cluster/reboot/cancel", "PUT /backups/policy"})
-"""EXTERNAL routes that describe the state after their only command."""
+"""EXTERNAL routes that end by describing the state after their only command."""
 
 
 class Effects(Enum):
     UNTRACKED = auto()
-    """The key is ignored: nothing changes, there is no user to own the key, or the response cannot be stored."""
+    """The key is ignored, because nothing changes, no user owns the key, or the response cannot be stored."""
     LOG = auto()
-    """The handler proposes at most one command and does nothing else, so it can safely run twice."""
+    """The handler proposes at most one Raft command and does nothing else, so it can safely run twice."""
     EXTERNAL = auto()
     """The handler acts on nodes or other systems, or in several steps."""
 

@@ -1,7 +1,7 @@
 """ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``.
 
 `content` is a digest of the response body; If-None-Match compares the whole tag. `row` is the version of the row that
-the response is about, without values that are computed from other data, such as a node's load or an app's running
+the response describes, without values that are computed from other data, such as a node's load or an app's running
 replicas. If-Match compares only `row`, so an update fails if another client updated the row, but not if a container
 started meanwhile.
 """
@@ -27,12 +27,12 @@ def digest_body(body: bytes) -> str:
 
 
 def make_etag(content: str, row: str) -> str:
-    """Return the ETag of a response. `content`: the digest of the body; `row`: the version of the row, or ""."""
+    """Return a response's ETag from the body's digest `content` and the row's version `row`, which may be ""."""
     return f'"{row}.{content}"' if row else f'"{content}"'
 
 
 def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> str:
-    """Return the version of the row that `route` is about; "" if there is none."""
+    """Return the version digest of the row that `route` operates on, or "" if there is none."""
     if route.subject is None:
         return ""
     row = getattr(state, route.subject.table).get(path[route.subject.variable])
@@ -47,7 +47,7 @@ def matches(if_none_match: str | None, tag: str) -> bool:
 
 
 def parse_if_match(if_match: str | None, table: str, key: str) -> Guard | None:
-    """Return the condition of an If-Match header, which is checked when the command is applied.
+    """Parse an If-Match header into a guard, which is checked when the command is applied.
 
     Raises:
         InvalidRequest: the header is neither ``*`` nor a single ETag of a resource.

@@ -1,6 +1,6 @@
-"""Filters, sorting, pagination and selection of fields, the same for the lists of all nouns.
+"""Filtering, sorting, pagination and field selection, shared by the API's lists of all resource types.
 
-Items are frozen Structs. Lists can be filtered and sorted by every scalar field.
+List items are frozen Structs. Lists can be filtered and sorted by every scalar field.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ _SCALARS = (str, int, float, bool)
 
 
 class Listing(Struct, frozen=True):
-    """A list of `item` Structs, under `key` in the response. `aliases`: other names of filters → field."""
+    """The declaration of a list endpoint: its `item` Struct, and the `key` of the items in the response.
+
+    `aliases` maps alternative filter names to field names.
+    """
 
     key: str
     item: type[Struct]
@@ -54,7 +57,7 @@ class Pagination(Struct, frozen=True):
 
 
 class _Field(Struct, frozen=True):
-    """A scalar field, or a mapping with arbitrary keys (`open`). `path` leads through nested Structs."""
+    """A filterable field: a scalar, or a mapping with arbitrary keys (`open`). `path` leads through nested Structs."""
 
     path: tuple[str, ...]
     kind: type
@@ -75,7 +78,7 @@ def _unwrap(annotation: Any) -> Any:
 
 @cache
 def map_fields(item: type[Struct]) -> Mapping[str, _Field]:
-    """Return the scalar fields of `item` by dotted name."""
+    """Return the scalar fields of `item`, keyed by dotted name."""
 
     def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _Field]]:
         for info in msgspec.structs.fields(struct):
@@ -126,7 +129,7 @@ Predicate = Callable[[Any], bool]
 
 
 class Equality(Struct, frozen=True):
-    """The filter that passes the items whose field at `path` has the value `expected`."""
+    """A filter that matches the items whose field at `path` equals `expected`."""
 
     path: tuple[str, ...]
     expected: Any
@@ -136,7 +139,7 @@ class Equality(Struct, frozen=True):
 
 
 class Request(Struct, frozen=True):
-    """The parsed query of a list."""
+    """The parsed query of a list request: its filters, sort order, page and selected fields."""
 
     filters: tuple[Predicate, ...]
     sort_path: tuple[str, ...] | None
@@ -148,7 +151,7 @@ class Request(Struct, frozen=True):
 
     @property
     def as_they_come(self) -> bool:
-        """Whether the page is a slice of the unfiltered, unsorted items, so that only that slice must be converted."""
+        """Whether the request neither filters nor sorts, so that only the items on its page need to be built."""
         return not self.filters and self.sort_path is None
 
     @property
@@ -161,16 +164,16 @@ class Request(Struct, frozen=True):
         return frozenset({*(name.partition(".")[0] for name in self.fields), *(path[0] for path in paths)})
 
     def select_page(self, sources: Sequence[S]) -> Sequence[S]:
-        """Return the sources of the page of a request that takes them `as_they_come`."""
+        """Return the requested page of `sources`, for a request that is `as_they_come`."""
         ordered = sources[::-1] if self.descending else sources
         return ordered[self.offset : self.offset + self.limit]
 
     def list_expected(self, field: str) -> list[Any]:
-        """Return the values that filters expect of a field of the items."""
+        """Return the values that the request's equality filters require for `field`."""
         return [each.expected for each in self.filters if isinstance(each, Equality) and each.path == (field,)]
 
     def drop_filters(self, field: str) -> Request:
-        """Return the request without the filters of a field."""
+        """Return a copy of the request without the filters on `field`."""
         kept = (each for each in self.filters if not (isinstance(each, Equality) and each.path == (field,)))
         return msgspec.structs.replace(self, filters=tuple(kept))
 
@@ -179,12 +182,12 @@ class Request(Struct, frozen=True):
 
 
 def read(query: Query, listing: Listing, selector: Selector | None = None) -> Request:
-    """Return what `query` asks of `listing`.
+    """Parse and validate the list parameters in `query` for `listing`.
 
-    `selector` finds the rows that filters name, as in ``?app=web``. Without it, a name matches in every namespace.
+    `selector` resolves the rows that filters name, as in ``?app=web``. Without it, a name matches in every namespace.
 
     Raises:
-        InvalidRequest: names the parameter that is unknown or has an invalid value.
+        InvalidRequest: a parameter is unknown or has an invalid value. The message names it.
     """
     order = query.text("order")
     if order not in (None, "asc", "desc"):
@@ -204,7 +207,7 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
 
 
 def make_page(page: list[Any], total: int, request: Request, listing: Listing) -> dict[str, Any]:
-    """Return the response data for `page`, the items from `request.offset` on, of `total` items."""
+    """Return the response data for one `page` of a list, which starts at `request.offset` of `total` items."""
     limit, offset = request.limit, request.offset
     if request.fields is not None:
         page = select_fields(page, request.fields, listing.item)
@@ -248,7 +251,7 @@ def _parse_filters(query: Query, listing: Listing, selector: Selector | None) ->
 
 
 def _split_namespace(path: tuple[str, ...], text: str, selector: Selector | None) -> tuple[str | None, str]:
-    """Return the namespace that a filter's `text` chooses, None where it chooses none, and the value of the field."""
+    """Split a filter's `text` into the namespace that it selects, or None, and the field's value."""
     if path == ("name",):
         return split(text)
     tables = REFERENCES.get(path[0]) if len(path) == 1 else None
@@ -272,7 +275,7 @@ def _filter_names(listing: Listing) -> list[str]:
 
 
 def read_fields(query: Query, item: type[Struct]) -> tuple[str, ...] | None:
-    """Return the fields of `item` that `query` selects; None for all. Raises InvalidRequest."""
+    """Return the fields of `item` that `query` selects, or None for all fields. Raises InvalidRequest."""
     if FIELDS.name not in query.values:
         return None
     if not (wanted := query.words(FIELDS.name)):
@@ -292,8 +295,7 @@ def select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) ->
 
 @cache
 def _list_field_names(item: type[Struct]) -> frozenset[str]:
-    """Return every name that the parameter `fields` accepts, including Structs, lists, and fields of Structs in
-    lists."""
+    """Return every name that the `fields` parameter accepts, including Structs, lists and fields inside lists."""
 
     def walk(annotation: Any, prefix: str) -> Iterator[str]:
         annotation = _unwrap(annotation)

@@ -1,4 +1,4 @@
-"""A cache of values that were made from frozen objects, valid as long as the source is the same object."""
+"""A cache of values derived from immutable objects. An entry is valid while its source is the same object."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ REMEMBERED = 10_000
 
 
 class Memo(Generic[S, T]):
-    """Keeps one value by key. If the key's source is another object than before, the value is made again.
+    """A bounded cache with one value per key, which is recomputed when the key's source is a different object.
 
-    Rows of the replicated state never change, so the same object always gives the same value.
+    Rows of the replicated state are immutable, so the same object always yields the same value.
 
     Args:
-        one_source: for sources that replace each other, such as States. A new one drops the values of the earlier one,
-            which would keep it in memory.
+        one_source: set this for sources that supersede each other, such as States. A new source then evicts all values
+            of the previous one, which would otherwise keep it in memory.
     """
 
     def __init__(self, *, most: int = REMEMBERED, one_source: bool = False) -> None:
@@ -43,6 +43,6 @@ class Memo(Generic[S, T]):
         return made
 
     def trim(self, most: int) -> None:
-        """Drop the oldest values until at most `most` are left."""
+        """Evict the oldest values until at most `most` remain."""
         for key in list(islice(self._made, max(0, len(self._made) - most))):
             del self._made[key]

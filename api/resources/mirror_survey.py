@@ -1,4 +1,4 @@
-"""Asks nodes how old their copies of volumes are, which the replicated state does not say."""
+"""Queries nodes for the replication lag of their volume mirrors, which the replicated state does not record."""
 
 from __future__ import annotations
 
@@ -15,14 +15,18 @@ from runtime.volumes.mirrors.services import MIRROR_STATUS, MirrorStatus
 from runtime.volumes.results import VolumeError
 
 LIST_TIMEOUT_S = 0.5
-"""How long a node that has just died may delay a list. For a single volume, the service's own timeout applies."""
+"""How long a node that has just died may delay a list response.
+
+For a single volume, the RPC's own timeout applies.
+"""
 
 
 class MirrorSurvey:
-    """The answers of mirrors for one response.
+    """Collects the status of volume mirrors for one API response.
 
-    A response is made twice. The first time, `read` notes the groups that it shows; `fetch` then asks each of their
-    nodes once. So responses without copies ask no node.
+    The response is built twice. In the first pass, `read` records the volume groups that the response shows. `fetch`
+    then queries each of their nodes once, and the second pass uses the results. A response without mirrors therefore
+    queries no node.
     """
 
     def __init__(self, state: State) -> None:
@@ -35,20 +39,23 @@ class MirrorSurvey:
         return bool(self._wanted)
 
     def read(self, group: VolumeGroup) -> Mapping[str, Mapping[str, MirrorStatus]]:
-        """Return, by node and key, the rounds of the mirrors that have answered."""
+        """Mark a group's mirrors as needed, and return the statuses fetched so far, keyed by node and volume key."""
         for node_id in group.mirror_ids:
             if not is_away(self._state, node_id):
                 self._wanted.setdefault(node_id, {}).update(dict.fromkeys(group.keys.values()))
         return self._answers
 
     async def fetch(self, nodes: Nodes, members: Mapping[str, MemberView], timeout_s: float) -> None:
-        """Ask the wanted nodes, except those that gossip doubts. Nodes that fail or are late stay without an answer."""
+        """Query the nodes that `read` asked about, except those that gossip does not consider alive.
+
+        Nodes that fail or time out are left without a status.
+        """
 
         async def ask(node_id: str, keys: list[str]) -> None:
             try:
                 self._answers[node_id] = await nodes.call(node_id, MIRROR_STATUS, keys)
             except VolumeError:
-                return  # The response shows the copy as unknown.
+                return  # The response shows the mirror as unknown.
 
         with trio.move_on_after(min(timeout_s, MIRROR_STATUS.timeout_s)):
             async with trio.open_nursery() as nursery:

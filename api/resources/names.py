@@ -1,10 +1,10 @@
-"""Resolves the names in paths, queries and bodies of requests to keys of rows.
+"""Resolves the names in a request's path, query and body to the keys of rows in the replicated state.
 
-`consensus.store.names` has the rules. Clients give the namespace as ``?namespace=shop`` or as a prefix (``shop/web``),
-or leave it out.
+`consensus.store.names` defines the rules. Clients give the namespace as ``?namespace=shop`` or as a prefix
+(``shop/web``), or omit it.
 
-Rows that the client may not see are answered as missing ones, so that names elsewhere cannot be guessed: `Names.find`
-finds only what the client may see, and `Names.key` depends on no other rows.
+Rows that the client may not see are reported as missing, so that it cannot probe for names in other namespaces:
+`Names.find` finds only visible rows, and the result of `Names.key` does not depend on any other rows.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _RESOURCES = {
     "stack_backups": "backups",
     "tasks": "containers",
 }
-"""Table → resource in its permissions, if the names differ."""
+"""The resource name that permissions use for a table, where it differs from the table's name."""
 REFERENCES: Mapping[str, tuple[str, ...]] = {
     "app": WORKLOADS,
     "app_name": ("apps",),
@@ -48,18 +48,20 @@ REFERENCES: Mapping[str, tuple[str, ...]] = {
     "service": ("services",),
     "volume": ("volumes",),
 }
-"""Fields of list items that hold the name of a row of these tables, which is in the item's own namespace."""
+"""List item fields that refer to another row in the item's namespace, each with the tables of that row."""
 
 
 def get_read_need(table: str) -> Need:
-    """Return the permission to read the rows of `table`, one of NAMESPACED_TABLES."""
+    """Return the permission needed to read the rows of `table`, which must be one of NAMESPACED_TABLES."""
     return Need(Access.VIEW, f"{_RESOURCES.get(table, table)}:read")
 
 
 @cache
 def map_named_variables(path: str) -> Mapping[str, str]:
-    """Map the variables of a route's `path` that hold names to their tables: {"name": "jobs"} for
-    ``/jobs/{name}/runs/{run_id}``."""
+    """Map each variable of a route's `path` that holds a name to its table.
+
+    For example, ``/jobs/{name}/runs/{run_id}`` gives {"name": "jobs"}.
+    """
     pairs = re.findall(r"([\w-]+)/\{(\w+)\}", path)
     # A database has the name of its app.
     tables = {variable: "apps" if part == "databases" else part.replace("-", "_") for part, variable in pairs}
@@ -70,10 +72,11 @@ class Names(Struct, frozen=True):
     """Resolves the names in one request.
 
     Attributes:
-        need: the permission that the operation needs.
-        namespace: the namespace of names without a prefix; None if the client gave none.
-        after: the state after the earlier operations of an atomic batch, whose new rows can be named too. Rows that the
-            batch deletes keep their names until its end, so that `delete web` twice does not delete another `web`.
+        need: the permission that the operation requires.
+        namespace: the namespace for names without a prefix; None if the client gave none.
+        after: the state after the earlier operations of an atomic batch, so that their new rows can be named too. Rows
+            that the batch deletes keep their names until it ends, so that a repeated `delete web` does not delete
+            another `web`.
     """
 
     identity: Identity
@@ -97,7 +100,8 @@ class Names(Struct, frozen=True):
     def key(self, state: State, table: str, reference: str) -> str:
         """Return the key of the row that `reference` names.
 
-        If the client sees no such row, a key that is not in `table`.
+        If the client can see no such row, return the key that the name would have in the requested or default
+        namespace.
 
         Raises:
             InvalidRequest: the name exists in several namespaces.
@@ -113,10 +117,11 @@ class Names(Struct, frozen=True):
         return qualified(namespace or self._usual, name)
 
     def keys(self, state: State, path: str, variables: Mapping[str, str], place: Subject | None) -> dict[str, str]:
-        """Return the `variables` of a request to the route `path`, with names replaced by keys.
+        """Return the path `variables` of a request to the route `path`, with names resolved to keys.
 
         Raises:
-            InvalidRequest, NotFound: as `key`. NotFound also if the client sees no row with the id of `place`.
+            InvalidRequest, NotFound: as for `key`. NotFound is also raised if the client can see no row with the ID
+                that `place` refers to.
         """
         tables = map_named_variables(path)
 
@@ -128,7 +133,7 @@ class Names(Struct, frozen=True):
             if variable in NODE_FIELDS:
                 value = resolve_node(state, self.identity, value)
             if variable == "address":
-                # An IPv6 address has many spellings. Other text names no row, and is not found.
+                # Normalise the address, since IPv6 has many spellings. Invalid text matches no row, and is not found.
                 with suppress(ValueError):
                     value = parse_address(value)
             if place is not None and place.variable == variable:
@@ -138,17 +143,20 @@ class Names(Struct, frozen=True):
         return {variable: key(variable, value) for variable, value in variables.items()}
 
     def _require_id(self, state: State, table: str, row_id: str) -> None:
-        """Raise NotFound if the client may not see the row, and for those who may not see all rows also if there is
-        none: handlers could answer otherwise, for example about the request's body."""
+        """Raise NotFound if the row is hidden from the client, or is missing and the client cannot see all rows.
+
+        Otherwise a handler could respond differently for a missing row, for example with an error about the request's
+        body, and so reveal which rows exist.
+        """
         is_missing = not self._exists(state, table, row_id) and not self.sees(table).everywhere
-        # Logs are kept longer than their containers, whose ids are random.
+        # Logs outlive their containers, and container IDs are random.
         if (is_missing and self.need.resource != "logs") or self._hides(state, table, row_id):
             raise _make_not_found(table, row_id)
 
     def _resolve_any(self, state: State, table: str, reference: str) -> str:
-        """Return the key that `reference` means, also if the client may not see the row. Raises InvalidRequest."""
-        # Search also the namespaces that the client may only read. Otherwise `delete web` could delete another `web`
-        # than the one that the client sees.
+        """Resolve `reference` to a key, even if the client may not see that row. Raises InvalidRequest."""
+        # Also search the namespaces that the client may only read. Otherwise `delete web` could delete a different
+        # `web` from the one that the client sees.
         visible = self.sees(table)
         states = [state] if self.after is None else [state, self.after]
         known = [map_namespaces(one, table) for one in states]
@@ -164,7 +172,7 @@ class Names(Struct, frozen=True):
         return key in getattr(state, table) or (self.after is not None and key in getattr(self.after, table))
 
     def _hides(self, state: State, table: str, key: str) -> bool:
-        """Return whether the row exists, but not for the client. Rows that its batch creates are none of these."""
+        """Return whether the row exists but the client may not see it. Rows created by its own batch are not hidden."""
         visible = self.sees(table)
         return (
             not visible.everywhere
@@ -174,22 +182,24 @@ class Names(Struct, frozen=True):
 
     @property
     def _usual(self) -> str:
-        """The namespace of missing rows for which the client names none: one where it may perform the operation."""
+        """The namespace to assume for a missing row if the client names none: one where it may perform the
+        operation.
+        """
         allowed = self.identity.reach(self.need).namespaces or {DEFAULT}
         return DEFAULT if DEFAULT in allowed else min(allowed)
 
 
 def _make_not_found(table: str, name: str) -> NotFound:
-    """Return the error for a missing row, which is the same as the handlers'."""
+    """Return the error for a missing row, worded exactly like the handlers' own error."""
     return NotFound(f"there is no {TABLES[table].kind.replace('-', ' ')} {name!r}")
 
 
 class Selector(Struct, frozen=True):
-    """What names mean in filters, such as ``?app=web``.
+    """Resolves the names in list filters, such as ``?app=web``.
 
     Attributes:
-        reach: where the client may see the filtered rows.
-        namespace: where bare names are looked for; None where the client says nothing.
+        reach: the scope in which the client may see the filtered rows.
+        namespace: the namespace in which unqualified names are looked up; None if the client gave none.
     """
 
     state: State
@@ -197,12 +207,12 @@ class Selector(Struct, frozen=True):
     namespace: str | None = None
 
     def select(self, tables: tuple[str, ...], reference: str) -> tuple[str | None, str]:
-        """Return the namespace and the bare name of the row of `tables` that `reference` means.
+        """Resolve `reference` to the namespace and unqualified name of a row in `tables`.
 
-        The namespace is None where there is no such row: then the name matches in every namespace.
+        The namespace is None if no such row exists, in which case the name matches in every namespace.
 
         Raises:
-            InvalidRequest: rows of several namespaces have this name.
+            InvalidRequest: several namespaces have a row of this name.
         """
         home = map_namespaces(self.state, *tables)
         keys = (key for table in tables for key in _list_candidates(self.state, table, self.reach, reference))
@@ -211,7 +221,7 @@ class Selector(Struct, frozen=True):
 
 
 def _list_candidates(state: State, table: str, visible: Reach, reference: str) -> Iterable[str]:
-    """Return keys among which are those of all visible rows that `reference` may name."""
+    """Return a superset of the keys of the visible rows that `reference` may name."""
     name = short(reference)
     if visible.namespaces is None:
         return list_keys_by_name(state, table, name) if table in NAMED_TABLES else getattr(state, table)
@@ -220,7 +230,7 @@ def _list_candidates(state: State, table: str, visible: Reach, reference: str) -
 
 @contextmanager
 def _refuse_ambiguity() -> Iterator[None]:
-    """Raise an AmbiguousName as InvalidRequest."""
+    """Convert an AmbiguousName in the block to InvalidRequest."""
     try:
         yield
     except AmbiguousName as error:

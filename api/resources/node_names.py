@@ -57,6 +57,9 @@ def _resolve_value(state: State, identity: Identity, value: Any) -> Any:
 
 
 def _is_prefix(reference: str, node_id: str) -> bool:
-    """A prefix does not end inside a host name's number: node-1 is another machine than node-10."""
+    """Return whether `reference` is a prefix of the node ID that does not end inside a number.
+
+    For example, node-1 is a different machine from node-10.
+    """
     following = strip_id_suffix(node_id)[len(reference) :][:1]
     return node_id.startswith(reference) and not (reference[-1].isdigit() and following.isdigit())

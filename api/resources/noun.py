@@ -1,4 +1,4 @@
-"""The description of a noun, from which REST lists and details, GraphQL types and CLI tables are derived."""
+"""The declaration of a resource type, from which its REST routes, GraphQL types and CLI tables are derived."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 
 class ReadContext:
-    """The State from which a whole response is made, and the client who reads it."""
+    """The context for building one read response: a single State snapshot, and the client that reads it."""
 
     def __init__(self, deps: Deps, identity: Identity, state: State | None = None) -> None:
         self.state: State = deps.cluster.add_observations(state or deps.replica.state)
@@ -51,7 +51,7 @@ class ReadContext:
         self._nodes = deps.nodes
 
     async def ask_nodes(self, timeout_s: float = math.inf) -> bool:
-        """Fetch what the items so far have wanted from nodes. Return whether they must be made again."""
+        """Fetch the live data that the items built so far need from nodes. Returns whether they must be rebuilt."""
         fetches = [survey.fetch for survey in (self.mirrors, self.addresses, self.databases) if survey.is_wanted]
         if not fetches:
             return False
@@ -62,7 +62,7 @@ class ReadContext:
 
     @cached_property
     def sees_nodes(self) -> bool:
-        """Whether the client may read nodes, which the members of namespaces may not."""
+        """Whether the client may read nodes. Users who are only members of namespaces may not."""
         return self.identity.reach(Need(Access.VIEW, "nodes:read")).everywhere
 
     @cached_property
@@ -71,7 +71,7 @@ class ReadContext:
 
     @cached_property
     def volume_users(self) -> Mapping[str, list[str]]:
-        """Volume → the ids of the containers that mount it."""
+        """The IDs of the containers that mount each volume."""
         return users_by_volume(self.state)
 
     @cached_property
@@ -97,27 +97,29 @@ class ReadContext:
 
 
 class Noun(Struct, frozen=True, kw_only=True):
-    """A kind of resource that clients can read.
+    """A type of resource that clients can read.
 
     Attributes:
-        name: the GraphQL type, such as ``BackupSchedule``.
-        plural: the GraphQL list, such as ``backup_schedules``.
-        permission: the permission to read it for users without the role of `access`.
-        table: the table of the State that has its rows; "" if there is no such table, or if it has only some of them.
-        has: whether a row exists; by default whether `table` has its key.
-        rank: what the rows of `table` are sorted by in lists, before their keys.
-        order: the keys of all rows in the order of lists, if these are not all rows of `table` by their `rank`.
-        finders: by field of the items, `(state, value)` → keys, among which are those of all rows with this value.
-        item: converts the row of a key to an item of a list.
-        detail: converts the row of a key to its details; by default the same as `item`.
-        listing: key, items and filters of the REST list.
-        type: the type that `detail` returns; by default the items of the list.
-        strings: detail field → GraphQL field, for fields that hold the name of another noun. For example, ``app`` is an
-            App in GraphQL, and its name is `app_name`.
-        hidden: fields of the detail that GraphQL represents in another way.
-        as_json: fields of the detail that GraphQL returns as JSON: specs, which clients send back as a whole.
-        visible: whether the client may see a row, if that does not depend on the row's namespace.
-        env_need: the permission to see the values of environment variables in the details; others see their names.
+        name: the GraphQL type name, such as ``BackupSchedule``.
+        plural: the GraphQL list field, such as ``backup_schedules``.
+        permission: the permission that lets users without the role of `access` read it.
+        table: the State table that holds its rows; "" if there is no such table, or if it holds only some of them.
+        has: returns whether a row exists. Defaults to whether its key is in `table`.
+        rank: the sort key of a row of `table` in lists. Ties are broken by the row's key.
+        order: returns the keys of all rows in list order, if that is not simply all rows of `table` sorted by `rank`.
+        finders: index lookups, keyed by item field. Each maps `(state, value)` to a superset of the keys of the rows
+            with that value.
+        item: converts a row, given by key, to a list item.
+        detail: converts a row, given by key, to its detail view. Defaults to `item`.
+        listing: the response key, item type and filters of the REST list.
+        type: the type that `detail` returns. Defaults to the list's item type.
+        strings: renames detail fields in GraphQL, for fields that hold the name of another resource. For example,
+            ``app`` is an App in GraphQL, and its name is `app_name`.
+        hidden: detail fields that GraphQL represents in another way.
+        as_json: detail fields that GraphQL returns as JSON. These are specs, which clients send back as a whole.
+        visible: returns whether the client may see a row, if that does not depend on the row's namespace.
+        env_need: the permission needed to see the values of environment variables in the details. Other clients see
+            only their names.
     """
 
     name: str
@@ -145,12 +147,12 @@ class Noun(Struct, frozen=True, kw_only=True):
 
     @property
     def single(self) -> str:
-        """The name with underscores: ``audit_record`` for an AuditRecord."""
+        """The name in snake case, such as ``audit_record`` for an AuditRecord."""
         return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", self.name).lower()
 
     @property
     def words(self) -> str:
-        """The name for use in sentences: "audit record"."""
+        """The name as words for use in sentences, such as "audit record"."""
         return self.single.replace("_", " ")
 
     @property
@@ -158,20 +160,22 @@ class Noun(Struct, frozen=True, kw_only=True):
         return self.type or self.listing.item
 
     def keys(self, state: State) -> Iterable[str]:
-        """Return the keys of all rows, in the order of lists."""
+        """Return the keys of all rows, in list order."""
         return self.sort_keys(state, getattr(state, self.table)) if self.order is None else self.order(state)
 
     def sort_keys(self, state: State, keys: Iterable[str]) -> list[str]:
-        """Return keys of `table` by the `rank` of their rows."""
+        """Sort keys of `table` by the `rank` of their rows."""
         rows = getattr(state, self.table)
         return sorted(keys, key=lambda key: (self.rank(rows[key]), key))
 
     def details(self, context: ReadContext, key: str) -> Any:
-        """Return the details of a row, without what the client may not see."""
+        """Return a row's detail view, with anything that the client may not see removed."""
         return self.hide_values(context, key, (self.detail or self.item)(context, key))
 
     def hide_values(self, context: ReadContext, key: str, details: T) -> T:
-        """Return `details` of the row `key`, without values of environment variables if the client may not see them."""
+        """Return `details` without the values of environment variables, unless the client may see those of row
+        `key`.
+        """
         need = self.env_need
         if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):
             return details
@@ -181,9 +185,9 @@ class Noun(Struct, frozen=True, kw_only=True):
         return self.has(state, key) if self.has is not None else key in getattr(state, self.table)
 
     def filter_visible(self, context: ReadContext, keys: Iterable[str]) -> list[str]:
-        """Return those of `keys` that the client may see.
+        """Return the `keys` whose rows the client may see.
 
-        Raises PermissionDenied if it may not see any row of this noun.
+        Raises PermissionDenied if the client may not see any resource of this type.
         """
         reach = context.identity.authorise(self.need)
         if reach.everywhere:

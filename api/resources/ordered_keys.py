@@ -1,4 +1,4 @@
-"""The keys of a table in the order of its list, kept current by the table's changes."""
+"""A sorted index of a table's keys for API lists, updated incrementally as the table changes."""
 
 from __future__ import annotations
 
@@ -12,28 +12,31 @@ from consensus.store.state import State
 from consensus.store.tables import TABLES
 
 Rank = Callable[[Any], tuple[Any, ...]]
-"""`row` → what rows are sorted by, before their keys."""
+"""A function that returns a row's sort key. Ties are broken by the row's key."""
 _FEW_CHANGES = 200
-"""Up to this many rows are moved one by one. For more, sorting all is quicker."""
+"""Up to this many changed rows are repositioned one by one. Beyond that, sorting everything is faster."""
 
 
 class OrderedKeys:
-    """Reads only the rows that differ from those of the last State, so any State may follow any other.
+    """A table's keys in list order, both overall and per namespace.
 
-    It keeps the table of that State in memory. Only one thread may use it. A row's namespace must not change unless the
-    row does.
+    Each update reads only the rows that differ from the previous State, so States may be passed in any order. The
+    previous State's table is kept in memory. This class is not thread-safe. A row's namespace must not change unless
+    the row itself does.
     """
 
     def __init__(self, table: str, rank: Rank) -> None:
         self._table, self._rank = TABLES[table], rank
         self._rows: Map[str, Any] = EMPTY
         self._places: dict[str, tuple[Any, ...]] = {}
-        """By key: the rank, the key and the namespace."""
+        """The sort position of each key: its rank, the key and its namespace."""
         self._lists: dict[str | None, list[str]] = {}
-        """By namespace, and all keys by None. A list that was returned is never changed."""
+        """The sorted keys per namespace, with all keys under None. A list is never mutated once it has been
+        returned.
+        """
 
     def select(self, state: State, namespaces: Collection[str] | None) -> Sequence[str]:
-        """Return the keys of the rows in `namespaces`; with None, those of all rows."""
+        """Return the sorted keys of the rows in `namespaces`, or of all rows if that is None."""
         self._follow(state)
         if namespaces is None:
             return self._lists.get(None, ())

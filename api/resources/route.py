@@ -1,4 +1,4 @@
-"""The type of a route, and the route table, which rejects routes without a complete declaration of access."""
+"""The declaration of an API route, and the route table, which rejects routes with incomplete access rules."""
 
 from __future__ import annotations
 
@@ -17,38 +17,38 @@ from consensus.rights.access import NAMESPACED, RESOURCES, VERBS, Access, Need
 from consensus.store.tables import NAMESPACED_TABLES
 
 PROVEN_OTHERWISE = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
-"""Public routes that change something: a password, a code or a signature in the request proves who asks."""
+"""Public routes that may make changes, because a password, code or signature in the request authenticates it."""
 C = TypeVar("C")
-"""The argument of handlers, which is `api.dispatch.call.Call`.
+"""The type of a handler's argument, which is `api.dispatch.call.Call`.
 
 A Call holds its Route, so this module cannot import it.
 """
 
 
 class Route(Struct, Generic[C], frozen=True, kw_only=True):
-    """One operation. `path` is below ``/api``, with ``{name}`` for its variables.
+    """One API operation. `path` is relative to ``/api``, with ``{name}`` for its variables.
 
     Attributes:
-        permission: ``resource:verb``; "" only if `access` is PUBLIC or SELF.
+        permission: the required ``resource:verb``; "" only if `access` is PUBLIC or SELF.
         parameters: the query parameters besides the common ones.
-        body: the Struct that describes the body, or None.
+        body: the Struct that describes the request body, or None.
         answer: the type of `data` in the response; None for lists, and for responses without an envelope.
-        other_answers: status and type of `data` of other responses: successes that depend on parameters, and errors
-            with a format of their own.
+        other_answers: the status and `data` type of other responses: successes that depend on parameters, and errors
+            with their own format.
         enveloped: False if the JSON is sent without the envelope.
         streams: the media types of the streams that the query can request instead.
         listing: set if the response is a list.
         subject: the row that the ETag and If-Match refer to.
         owner: the row whose namespace determines the permission, if that is not the subject.
-        sifted: whether the handler itself leaves out everything outside `Call.reach`.
-        of_state: whether the response depends only on the State, the query, `Call.reach` and the reach of SEE_ENV, and
+        sifted: whether the handler itself filters out everything outside the caller's scope, `Call.reach`.
+        of_state: whether the response depends only on the State, the query, `Call.reach` and the scope of SEE_ENV, and
             not on the node.
-        counted: False if the request itself does not count for the user's rate limit, because its operations do.
-        probe: whether monitors and load balancers call it all the time, so that it counts for no rate limit.
-        upload: whether the body is read piece by piece (`Call.pieces`) and may have any length.
-        body_limit_bytes: the largest body; by default that of the settings.
+        counted: False if the request itself does not count toward the user's rate limit, because its operations do.
+        probe: whether monitors and load balancers poll it, which exempts it from all rate limits.
+        upload: whether the body is streamed in chunks (`Call.pieces`) and may have any length.
+        body_limit_bytes: the maximum body size. Defaults to the limit in the settings.
         batchable: False if it cannot be part of a batch.
-        replicated: whether a change consists of exactly one command, so that it can be part of an atomic batch.
+        replicated: whether a change consists of exactly one Raft command, so that it can be part of an atomic batch.
     """
 
     method: str
@@ -82,13 +82,19 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
 
     @property
     def place(self) -> Subject | None:
-        """The row whose namespace determines the permission. None: it is checked for each row of a list or command."""
+        """The row whose namespace determines the permission.
+
+        If None, the permission is checked for each row of the list or command.
+        """
         subject = self.owner or self.subject
         return subject if subject is not None and subject.table in NAMESPACED_TABLES else None
 
     @property
     def takes_namespace(self) -> bool:
-        """Whether `namespace` selects the namespace of names. In lists it is a filter if the items have that field."""
+        """Whether the `namespace` parameter qualifies the request's names.
+
+        In lists, it is a filter instead, if the items have that field.
+        """
         return self.need.resource in NAMESPACED and (self.place is not None or self.listing is None)
 
     @property
@@ -97,7 +103,7 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
 
     @property
     def selects_fields(self) -> bool:
-        """Whether the route reads a single object, of which the parameter `fields` selects a part."""
+        """Whether the route reads a single object, so that the `fields` parameter can select parts of it."""
         is_object = isinstance(self.answer, type) and issubclass(self.answer, Struct)
         return self.reads and self.enveloped and self.listing is None and is_object
 
@@ -116,7 +122,7 @@ class RouteTableError(Exception):
 
 
 class RouteTable(Generic[C]):
-    """All routes, with a lookup by method and path. `needs`: the distinct permissions that they require."""
+    """All routes, with a lookup by method and path. `needs` lists the distinct permissions that they require."""
 
     def __init__(self, routes: Iterable[Route[C]]) -> None:
         self.routes = check(routes)
@@ -124,9 +130,9 @@ class RouteTable(Generic[C]):
         self._patterns = [(route, _compile_path(route.path)) for route in self.routes]
 
     def find(self, method: str, path: str) -> tuple[Route[C], dict[str, str]] | None:
-        """Return the route and the variables of `path`, which is below ``/api`` and without a query.
+        """Return the route that matches a request and its path variables, or None.
 
-        Nothing is decoded.
+        `path` is relative to ``/api`` and has no query. Nothing is percent-decoded.
         """
         for route, pattern in self._patterns:
             if route.method == method and (match := pattern.fullmatch(path)):
@@ -157,7 +163,7 @@ def _heeds_scopes(route: Route[C]) -> bool:
 
 
 def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
-    """Return the routes, after a check that each declares its access and occurs once.
+    """Validate and return the routes. Each must declare its access rules and occur only once.
 
     Raises:
         RouteTableError: a declaration is incomplete, or two routes are the same.

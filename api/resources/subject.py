@@ -1,4 +1,4 @@
-"""The row of the replicated state that a route is about."""
+"""Identifies the row of the replicated state that an API route operates on."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class Subject(Struct, frozen=True):
-    """A row: `table` is the name of its table in the State, `variable` the path's variable that holds its key."""
+    """A reference to a row: `table` names its State table, and `variable` the path variable that holds its key."""
 
     table: str
     variable: str

@@ -1,16 +1,16 @@
-"""Saves stack objects to recovery points, and restores them. See `consensus.model.restore`.
+"""Saves a stack's objects in recovery points (stack backups), and restores them. See `consensus.model.restore`.
 
-objects.py     collects the objects of a namespace; contents.py: adds its secrets
+objects.py     collects a namespace's objects; contents.py: adds its secrets
 deploys.py     adds the current deploy, and the state of its migrations
-submission.py  reads a recovery point, admits its restore, and records it
-images.py      gives a restore other images than those of its recovery point
+submission.py  reads a recovery point, runs admission for its restore, and records the restore
+images.py      overrides the images that a recovery point saved
 host_paths.py  the host paths that a restore replaces, and the excluded files that it keeps
-forecast.py    warns that the restored stack could not start
-selection.py   guards the choice of the newest recovery point
-misplaced_data.py  returns saved databases to their volumes
-swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files
-settings.py    saves and restores the settings, with the variables of a git stack
-data_rollback.py  the restore that undoes a deploy with its migration
-cloning.py     the restore of a stack into an isolated namespace
-calls.py       the requests on whose behalf the leader restores
+forecast.py    warns if the restored stack would be unable to start
+selection.py   safety checks when the newest recovery point is chosen by default
+misplaced_data.py  points saved databases back at their volumes
+swap.py        converts saved contents to operations and commits them; values.py: the same for secrets and config files
+settings.py    saves and restores a stack's settings, including the variables of a git stack
+data_rollback.py  the restore that undoes a deploy together with its migration
+cloning.py     restores a stack into an isolated namespace
+calls.py       the request identities under which the leader executes restores
 """

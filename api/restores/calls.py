@@ -1,4 +1,4 @@
-"""The requests in whose name the leader admits and audits the swap of a restore."""
+"""Builds the synthetic API requests under which the leader admits and audits a stack restore's changes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from consensus.queries.restore_progress import SYSTEM
 
 
 def make_system_call(services: Services, stack: str) -> Call:
-    """Return a request of the cluster itself, which has all permissions."""
+    """Return a request made by the cluster itself, which has all permissions."""
     identity = identify_recovery(services.deps.replica.state, StackDeploy(stack=stack, number=0, author=SYSTEM))
     return make_stack_call(services, stack, "restores", replace(identity, login="restore"))
 
 
 def make_author_call(services: Services, row: Restore) -> Call:
-    """Return a request with the permissions that a step of its author's deploy would have. Raises PermissionDenied."""
+    """Return a request with the permissions that a deploy by the restore's author would have.
+
+    Raises PermissionDenied.
+    """
     if row.author is None:
         return make_system_call(services, row.stack)
     state, deploy = services.deps.replica.state, StackDeploy(stack=row.stack, number=row.number, author=row.author)

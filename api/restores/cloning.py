@@ -1,4 +1,4 @@
-"""Prepares the restore of a stack into another, isolated namespace."""
+"""Clones a stack by preparing its restore into another, isolated namespace."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ R = TypeVar("R", StackContents, Rendering, StoredSource)
 
 
 async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
-    """Copy a recovery point, or the live volumes of a stack that has none. Raises ApiError."""
+    """Prepare the restore that creates a clone. Raises ApiError.
+
+    The data comes from a recovery point (a stack backup), or from the live volumes if the stack has none.
+    """
     state, stack = call.state, clone.source
     exists = is_in_use(state, stack)
     if not exists and state.backup_policy is None:
@@ -59,9 +62,9 @@ async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
 
 
 def isolate_contents(contents: StackContents, target: str) -> tuple[StackContents, list[str]]:
-    """Return the contents of a clone in the namespace `target`, and what it lacks. Pure.
+    """Return `contents` rewritten for a clone in namespace `target`, and warnings about what was left out. Pure.
 
-    Only the fields that are named here are copied, so a new one cannot connect a clone to production unnoticed.
+    Only the fields that are named here are copied, so a new field cannot silently connect a clone to production.
     """
     prefix, production = f"{contents.namespace}_", list(contents.apps.values())
 
@@ -128,7 +131,10 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
 
 
 def _drop_domains(name: str, saved: SavedData) -> SavedData:
-    """Otherwise the clone's next deploy would serve production's saved domains once production no longer does."""
+    """Remove the domains from a stack's saved settings.
+
+    Otherwise the clone's next deploy would serve production's domains as soon as production stops serving them.
+    """
     if name != SETTINGS_SECRET:
         return saved
     try:

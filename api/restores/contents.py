@@ -1,4 +1,4 @@
-"""Collects all contents of a namespace for a recovery point, with its secrets in plain text."""
+"""Collects everything in a namespace for a recovery point (a stack backup), including its decrypted secrets."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class Keys(Protocol):
-    """The parts of `Deps` that decrypt."""
+    """The subset of `Deps` that is needed for decryption."""
 
     @property
     def secret_values(self) -> SecretValues: ...
@@ -44,10 +44,11 @@ class Keys(Protocol):
 def collect_contents(
     keys: Keys, state: State, namespace: str, objects: ReplacedObjects | None = None, *, is_strict: bool = True
 ) -> StackContents:
-    """Return the contents of a namespace. `objects` take the place of its stack's current deploy.
+    """Return a namespace's contents. If given, `objects` are saved instead of its stack's current deploy.
 
     Raises:
-        SecretUnavailable: this node cannot decrypt a value. Without `is_strict`, it is listed in `omitted` instead.
+        SecretUnavailable: this node cannot decrypt a value. If `is_strict` is false, the value is listed in `omitted`
+            instead.
     """
     objects = objects or find_stable_objects(state, namespace)
     contents = add_deploy(state, collect_objects(state, namespace, objects), objects)
@@ -75,7 +76,7 @@ def collect_contents(
     rows = partial(map_rows, state, namespace=namespace)
     secrets = rows("secrets")
     if records.get(SETTINGS_SECRET) == 0:
-        # That deploy is older than the stack's first settings.
+        # That deploy predates the stack's first settings.
         secrets.pop(SETTINGS_SECRET, None)
     issued = {name: row.issued for name, row in rows("certificates").items() if row.source == "uploaded" and row.issued}
     options = {name: row.mount_options_sealed for name, row in rows("volumes").items() if row.mount_options_sealed}
@@ -91,7 +92,7 @@ def collect_contents(
 
 
 def read_value(keys: Keys, state: State, row: Versioned, number: int) -> bytes:
-    """Return a version of a secret or config file. Raises SecretUnavailable."""
+    """Return the plaintext of one version of a secret or config file. Raises SecretUnavailable."""
     if isinstance(row, Secret):
         return keys.secret_values.open(state, row.name, number)
     return state.config_versions[version_id(row.name, number)].content

@@ -1,4 +1,7 @@
-"""Chooses the code and the data that undo a deploy together with its migration. All functions raise ApiError."""
+"""Prepares a rollback that restores both code and data, to undo a deploy together with its migration.
+
+All functions may raise ApiError.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ from consensus.store.state import State
 
 
 async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_partial: bool) -> Restore:
-    """Prefer the deploy's own snapshots, and fall back to the newest backup from before it."""
+    """Prepare the restore that rolls a stack's code and data back to deploy `to`, or undoes the last deploy.
+
+    It uses the snapshots taken before the undone deploy if possible, and otherwise the newest backup from before it.
+    """
     state = call.state
     if to is not None and make_deploy_id(stack, to) not in state.stack_deploys:
         raise NotFound(f"to: stack {stack!r} has no deploy {to}; `hivemind stack history {stack}` lists them")
@@ -56,9 +62,9 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
 
 
 def _find_later_restore(state: State, undone: Sequence[StackDeploy]) -> int:
-    """Return the number of a restore that has gone back beyond these deploys; 0 if none has.
+    """Return the number of a restore that has already gone back past these deploys, or 0 if there is none.
 
-    The state from before them would then be newer than the present one.
+    The state from just before these deploys would then be newer than the current state.
     """
     current = find_current_deploy(state, undone[0].stack)
     if current is None or current.number >= undone[0].number:

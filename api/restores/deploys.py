@@ -1,4 +1,4 @@
-"""What a recovery point saves of a stack's deploys: the current one, and the state of its migrations. Pure."""
+"""Decides what a recovery point saves about a stack's deploys: the current one, and its migrations. Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from consensus.store.state import State
 
 
 def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
-    """Return what to save instead of the present members while a deploy is open or has failed; else None."""
+    """Return the last stable objects, to save instead of the live ones while a deploy is in progress or failed.
+
+    Returns None if the live objects can be saved.
+    """
     row = state.stack_states.get(stack)
     if row is None or row.baseline is None:
         return None
@@ -44,7 +47,10 @@ def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
 
 
 def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects | None) -> StackContents:
-    """Return the contents, which have `objects` if those are given, with their deploy and its migrations."""
+    """Add the stack's current deploy and the state of its migrations to `contents`.
+
+    `objects` are the stable objects that `contents` holds instead of the live ones, if any.
+    """
     stack = contents.namespace
     if (row := state.stack_states.get(stack)) is None:
         return contents
@@ -63,7 +69,7 @@ def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects |
 
 
 def skip_migrations(row: Restore, contents: StackContents) -> Restore:
-    """Return a restore that starts the services of `contents` without running the migrations that they wait for."""
+    """Return a restore that starts the services of `contents` without running the migrations that they depend on."""
     objects = ReplacedObjects(apps=dict(contents.apps), jobs=dict(contents.jobs))
     names = tuple(name for name in list_migrations(objects) if name in contents.apps)
     warnings = (
@@ -73,7 +79,10 @@ def skip_migrations(row: Restore, contents: StackContents) -> Restore:
 
 
 def _list_outdated(state: State, contents: StackContents, succeeded: set[str]) -> Iterator[str]:
-    """Yield the saved one-shots that a newer version has followed. They may fail on the data that it has left."""
+    """Yield the saved one-shot services, such as migrations, that a newer version has superseded.
+
+    They might fail on the data that the newer version left behind.
+    """
     for app in list_rows(state, "apps", contents.namespace):
         if (spec := contents.apps.get(name := short(app.name))) is None:
             continue

@@ -1,4 +1,7 @@
-"""Warns of what a restore cannot stop: a serving stack whose successor could not start, or an unreachable node."""
+"""Warns in advance about problems with a stack restore.
+
+These are a restored stack that would be unable to start, and an unreachable node whose containers cannot be stopped.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,10 @@ _OUTCOME = "unless that changes, the restore fails and changes nothing"
 
 
 async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool, stored: Collection[str]) -> list[str]:
-    """`asks_registries`: whether to also look for the images that are not `stored`, with a request for each."""
+    """Return warnings if the restored stack could not be started.
+
+    If `asks_registries`, also check that each image not in `stored` is available, which takes one request per image.
+    """
     obstacle, pulls = await trio.to_thread.run_sync(call.deps.foresee_restore, call.state, row)
     if obstacle:
         return [f"{obstacle}; {_OUTCOME}"]

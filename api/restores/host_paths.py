@@ -1,4 +1,4 @@
-"""The host paths that a restore replaces at a person's request, and the excluded files that it keeps."""
+"""Plans which host paths a stack restore replaces on request, and which files excluded from backups it keeps."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consensus.store.state import State
 
 
 def authorise_host_paths(call: Call, field: str) -> None:
-    """The daemon reads and writes them as root."""
+    """Raise PermissionDenied unless the user has node access, since the daemon accesses host paths as root."""
     if not call.author.may_change_nodes:
         raise PermissionDenied(f"{field}: host paths need permission {call.author.lacked_permission}")
 
@@ -30,7 +30,7 @@ def authorise_host_paths(call: Call, field: str) -> None:
 def plan_paths(
     state: State, point: RecoveryPoint, contents: StackContents, choices: Sequence[str]
 ) -> tuple[PathRestore, ...]:
-    """Raises InvalidRequest and Conflict."""
+    """Plan the restore of each host path in `choices`. Raises InvalidRequest and Conflict."""
     entries, planned = {each.host_path: each for each in point.volumes if each.host_path}, []
     mounted = {normal(path) for spec in contents.workloads for path in spec.host_paths}
     mounted.update(normal(each.path) for each in contents.volumes.values() if each.type == "hostpath" and each.path)
@@ -53,7 +53,7 @@ def plan_paths(
 
 
 def keep_excluded(state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore]) -> tuple[VolumeRestore, ...]:
-    """Return the volumes so that they keep the live files which the point, or the present backups, exclude."""
+    """Return `volumes`, set to keep the live files that the recovery point or the current backup settings exclude."""
     entries, planned = {each.name: each for each in point.volumes}, []
     for each in volumes:
         volume = find_volume(state, point.name, each.name)

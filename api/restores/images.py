@@ -1,4 +1,4 @@
-"""Gives a restore other images than those of its recovery point."""
+"""Lets a stack restore use different images from those saved in its recovery point."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ C = TypeVar("C", AppSpec, JobSpec, SideContainer)
 
 
 async def replace_images(call: Call, found: FoundPoint, given: Mapping[str, str], *, pull: bool) -> FoundPoint:
-    """Return the point with other images in its specs, and a warning for each. Raises ApiError.
+    """Return the recovery point with images replaced in its specs, and a warning for each. Raises ApiError.
 
     Args:
-        given: images by service, or by ``SERVICE/CONTAINER`` for a side container.
-        pull: use the current image of a tag if neither the point nor the registry has the saved digest.
+        given: replacement images, keyed by service, or by ``SERVICE/CONTAINER`` for a side container.
+        pull: whether to use a tag's current image if neither the recovery point nor the registry has the saved digest.
     """
     contents, stack = found.contents, found.contents.namespace
     used = {spec.name: spec.pinned_image for spec in contents.workloads}

@@ -1,4 +1,7 @@
-"""Returns the databases of a recovery point to their volumes, if they wrote elsewhere when it was made."""
+"""Points a recovery point's databases back at their volumes, if they were writing elsewhere at backup time.
+
+That happens when a secret variable has changed a database's data directory.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ C = TypeVar("C", AppSpec, SideContainer)
 
 
 def repair_directories(contents: StackContents) -> tuple[StackContents, list[str]]:
-    """Return `contents` with the original data directories, and a warning for each one that was misplaced."""
+    """Return `contents` with the original data directories restored, and a warning for each one repaired."""
     warnings: list[str] = []
 
     def read(mount: DataMount) -> bytes:

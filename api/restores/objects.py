@@ -1,4 +1,4 @@
-"""Collects the objects of a namespace for a recovery point. Pure: `contents` adds the confidential ones."""
+"""Collects a namespace's objects for a recovery point (a stack backup). Pure: `contents` adds the secrets."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ T = TypeVar("T")
 
 
 def map_rows(state: State, table: str, namespace: str) -> dict[str, Any]:
-    """Return the rows of a namespace by their bare names."""
+    """Return a namespace's rows in `table`, keyed by unqualified name."""
     return {short(key): getattr(state, table)[key] for key in list_keys(state, table, namespace)}
 
 
 def collect_objects(state: State, namespace: str, objects: ReplacedObjects | None = None) -> StackContents:
-    """Return the contents without their confidential fields. `objects` take the place of the present ones."""
+    """Return a namespace's contents without confidential fields. If given, `objects` override the live objects."""
     objects = objects or ReplacedObjects()
     apps, jobs = (
         {name: row for name, row in map_rows(state, table, namespace).items() if HOOK_LABEL not in row.spec.labels}
@@ -78,7 +78,10 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
 
 
 def list_omitted(state: State, namespace: str) -> tuple[str, ...]:
-    """Return the objects that act outside the cluster for their owner, and so belong to the cluster's state."""
+    """List the objects that a recovery point omits: pipelines and backup schedules.
+
+    They act outside the cluster on behalf of their owner, and so belong to the cluster's own state.
+    """
     nouns = {"pipelines": "pipeline", "backup_schedules": "backup schedule"}
     return tuple(f"{noun} {short(key)}" for table, noun in nouns.items() for key in list_keys(state, table, namespace))
 

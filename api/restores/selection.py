@@ -1,4 +1,7 @@
-"""Keeps "the newest recovery point" from meaning another tenant's data, or the data of an empty new deploy. Pure."""
+"""Safety checks for restoring a stack from its newest recovery point (backup) by default. Pure.
+
+They keep that default from selecting another tenant's data, or a backup of a fresh deploy's empty volumes.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +12,16 @@ from consensus.model.stack_contents import StackContents
 from consensus.store.state import State
 
 FRESH_S = 7 * 86400.0
-"""For so long, the data of a new deploy may be a placeholder for data that is yet to be restored."""
+"""For this long after a new deploy, its data may be a mere placeholder for data that has yet to be restored."""
 
 
 def has_same_owner(state: State, point: RecoveryPoint) -> bool:
-    """Return whether the point's namespace still belongs to the tenant whose data it has."""
+    """Return whether the recovery point's namespace still belongs to the tenant whose data the point contains."""
     return point.tenant == state.tenant_by_namespace.get(point.name, "")
 
 
 def explain_doubt(point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]) -> str:
-    """Return why a person must choose between `point` and the stack's earlier data; "" if there is no doubt."""
+    """Explain why the user must choose between `point` and the stack's earlier data, or return "" if it is safe."""
     volumes = [contents.volumes[each.name] for each in point.volumes if not each.host_path]
     began_s = min((each.created_at_s for each in volumes), default=point.at_s)
     if any(each.restored_line for each in volumes) or point.at_s - began_s > FRESH_S:

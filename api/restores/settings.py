@@ -1,4 +1,4 @@
-"""Saves and restores the settings of a stack, which have all its variables."""
+"""Saves a stack's settings, including all its variables, in a recovery point, and restores them."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from consensus.store.state import State
 def save_git_variables(
     state: State, open_secret: OpenSecret, contents: StackContents, version: int | None
 ) -> StackContents:
-    """Return `contents` with the variables that version 0.7.0 has left in the pipeline, which is not saved.
+    """Add to `contents` the git stack variables that version 0.7.0 stored in the pipeline, which is not backed up.
 
-    `version`: of the settings that they have; None for the newest. Raises SecretUnavailable.
+    `version` is the version of the settings in `contents`, or None for the newest. Raises SecretUnavailable.
     """
     stack, saved = contents.namespace, contents.secrets.get(SETTINGS_SECRET)
     if state.feature_level < ONE_VARIABLE_STORE or stack in state.previews or _is_omitted(contents):
@@ -42,9 +42,9 @@ def save_git_variables(
 
 
 def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tuple[StackContents, list[Planned]]:
-    """Return `contents` with the settings as the stack stores them now, and the change of its pipeline's variables.
+    """Return `contents` with the settings in the stack's current storage format, and any pipeline variable update.
 
-    Without saved settings, the present ones are removed: the restored services lack them. Raises ApiError.
+    If no settings were saved, the current ones are removed, because the restored services lack them. Raises ApiError.
     """
     saved = contents.secrets.get(SETTINGS_SECRET)
     if call.state.feature_level < STACK_SETTINGS or _is_omitted(contents):
@@ -52,7 +52,7 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
     try:
         store = open_store(call, stack)
     except (Conflict, Unavailable):
-        # A restore is how damaged settings are repaired, so it must not need them.
+        # A restore is the way to repair damaged settings, so it must not depend on reading them.
         store = SettingsStore(call.state, lambda *_: encode_settings(StackSettings()), stack)
     if saved is None and store.row is None and find_git_config(call.state, stack) is None:
         return contents, []
@@ -64,7 +64,7 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
 
 
 def put_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:
-    """Return `contents` with these settings of the stack in place of the saved ones."""
+    """Return `contents` with its saved stack settings replaced by `settings`."""
     others = {name: each for name, each in contents.secrets.items() if name != SETTINGS_SECRET}
     return _put_data(replace(contents, secrets=others), _encode_whole(settings), rights)
 
@@ -78,7 +78,10 @@ def _is_omitted(contents: StackContents) -> bool:
 
 
 def _put_data(contents: StackContents, data: bytes, rights: AuthorRights) -> StackContents:
-    """Return `contents` with `data` as the newest settings. `rights` are those of their author, if none are saved."""
+    """Return `contents` with `data` as the newest version of the settings.
+
+    `rights` are the author's permissions to record if no settings were saved before.
+    """
     if (saved := contents.secrets.get(SETTINGS_SECRET)) is None:
         labels = {STACK_LABEL: contents.namespace}
         saved = SavedData(versions=(SavedVersion(1, data, rights),), description=DESCRIPTION, labels=labels)

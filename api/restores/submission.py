@@ -1,4 +1,7 @@
-"""Reads a recovery point, checks that its restore would be admitted, and records it. All functions raise ApiError."""
+"""Starts a stack restore: reads the recovery point, runs admission checks, and records the restore.
+
+All functions may raise ApiError.
+"""
 
 from __future__ import annotations
 
@@ -46,11 +49,11 @@ _READ_BACKUPS = Need(Access.VIEW, "backups:read")
 
 
 class FoundPoint(Struct, frozen=True):
-    """A recovery point as the arguments of `submit_restore`.
+    """A loaded recovery point, in the form that `submit_restore` takes as arguments.
 
     Attributes:
-        warnings: the data that it lacks.
-        doubt: why it may not be what a person means who has named no point.
+        warnings: warnings about data that the point lacks.
+        doubt: why this point may be the wrong choice for a user who named no point.
     """
 
     point: RecoveryPoint
@@ -62,7 +65,10 @@ class FoundPoint(Struct, frozen=True):
 
 
 def authorise_restore(call: Call, stack: str) -> None:
-    """A restore replaces the data of a stack, and gives its containers secrets that may have been deleted since."""
+    """Check that the user may restore `stack`, and that the cluster's feature level supports restores.
+
+    A restore replaces the stack's data, and gives its containers secrets that may have been deleted since.
+    """
     for need in (SEE_ENV, _REPLACE_DATA, get_read_need("secrets")):
         call.identity.authorise_in(need, stack)
     if call.state.feature_level < RESTORES:
@@ -78,9 +84,9 @@ async def read_point(
     salvages: bool = False,
     host_paths: Collection[str] = (),
 ) -> FoundPoint:
-    """Return the point that `wanted` selects, from the backup policy's repository or that of `access`.
+    """Load the recovery point that `wanted` selects, from the backup policy's repository or that of `access`.
 
-    A time prefers the points that have all `host_paths`.
+    When selecting by time, points that contain all `host_paths` are preferred.
     """
     authorise_restore(call, stack)
     call.identity.authorise_in(_READ_BACKUPS, stack)
@@ -97,7 +103,8 @@ async def read_point(
                 skipped = await repository.warn_of_absent(stack, point.incarnation, point.id, limit_s)
             if not salvages:
                 await repository.check_manifest(point)
-            # The index of a large stack takes longer than a client waits. The download then finds what is missing.
+            # Checking a large stack's index takes longer than a client waits. The download then detects any missing
+            # data.
             with trio.move_on_after(_CHECK_S):
                 if not salvages:
                     await repository.check_volumes(point)
@@ -134,7 +141,7 @@ async def read_point(
 
 
 async def read_local_contents(call: Call, stack: str, objects: ReplacedObjects | None = None) -> StackContents:
-    """Return what a recovery point would hold now. `objects` take the place of the present ones."""
+    """Return the contents that a recovery point made now would hold. `objects` override the live objects."""
     authorise_restore(call, stack)
     try:
         return await trio.to_thread.run_sync(collect_contents, call.deps, call.state, stack, objects)
@@ -143,7 +150,7 @@ async def read_local_contents(call: Call, stack: str, objects: ReplacedObjects |
 
 
 def _list_architectures(state: State, stack: str, name: str) -> set[str]:
-    """Return those of the nodes that may get the data of a volume."""
+    """Return the CPU architectures of the nodes that may receive a volume's data."""
     volume = find_volume(state, stack, name)
     if volume is not None and has_data(state, volume):
         return {find_architecture(state, volume.node_id)}
@@ -156,7 +163,10 @@ def _list_gaps(point: RecoveryPoint, contents: StackContents) -> Iterator[str]:
 
 
 def _require_within(contents: StackContents, stack: str) -> None:
-    """A repository is untrusted input, and must not choose the objects that an admin's restore changes."""
+    """Raise Conflict unless all objects in `contents` belong to `stack`, and its backup settings are valid.
+
+    A repository is untrusted input, and must not choose which objects an admin's restore changes.
+    """
     for rows in (contents.apps, contents.jobs, contents.policies, contents.volumes, contents.services):
         for name, row in rows.items():
             if (row.name, row.namespace) != (name, stack):
@@ -168,9 +178,9 @@ def _require_within(contents: StackContents, stack: str) -> None:
 
 
 def add_latest_commits(state: State, found: FoundPoint) -> tuple[VolumeRestore, ...]:
-    """Return the volumes so that databases whose data is lost get all archived commits.
+    """Return the volume restores, set to replay the WAL archive for databases whose data is lost.
 
-    For data that still exists, those commits would repeat the damage that the restore is meant to undo.
+    For data that still exists, replaying those commits would repeat the damage that the restore is meant to undo.
     """
     databases = (each.volume for each in found.contents.databases.values())
     lost = {name for name in databases if not has_data(state, find_volume(state, found.source.stack, name))}
@@ -207,9 +217,10 @@ def make_restore(
 async def begin_restore(
     call: Call, row: Restore, records: Sequence[AnyCommand] = (), *, dry_run: bool = False, stored: Collection[str] = ()
 ) -> tuple[Restore, SwapPlan]:
-    """Admit the whole restore, and commit its row after `records`. Returns the row, and what its swap would change.
+    """Run admission for the whole restore, then commit `records` and the restore's row.
 
-    `stored` are the images that its recovery point has.
+    Returns the row, and the changes that its swap (the final replacement of objects and data) would make. `stored`
+    lists the images that the recovery point contains.
     """
     authorise_restore(call, row.stack)
     for each in row.volumes:
@@ -221,7 +232,7 @@ async def begin_restore(
     plan = await rehearse_swap(call, row, [*records, BeginRestore(row)])
     warnings = (*_warn_of_deploys(call.state, row), *warn_of_lost_nodes(call.state, row), *plan.warnings)
     row = replace(row, warnings=(*row.warnings, *warnings))
-    # They may be over by the end of the restore, so they are not stored.
+    # These blockers may be resolved before the restore ends, so they are not stored.
     obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run, stored=stored)
     if not dry_run:
         await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])

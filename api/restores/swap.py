@@ -1,4 +1,7 @@
-"""Turns saved contents into the operations of ordinary routes, so that a restore passes admission like a deploy."""
+"""Plans and commits the swap, the step of a restore that replaces a stack's objects and data.
+
+The saved contents are converted into ordinary API operations, so that a restore passes admission like a deploy.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,10 @@ class SwapPlan(Struct, frozen=True):
 
 
 async def rehearse_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = ()) -> SwapPlan:
-    """Raise the ApiError that the swap would, and change nothing. `begin`: the commands that store a new row."""
+    """Dry-run the swap: raise the ApiError that it would raise, but change nothing.
+
+    `begin` holds the commands that store a new restore's row.
+    """
     first: list[AnyCommand] = [*begin, BeginSwap(row.id, row.version)]
     plan = await _plan(call, row, first)
     steps = list_steps(plan.changes)
@@ -62,7 +68,7 @@ async def rehearse_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = 
 
 
 async def commit_swap(call: Call, row: Restore) -> None:
-    """Replace the objects and the data of a stopped stack in one log entry. Raises ApiError."""
+    """Replace the objects and the data of a stopped stack in one Raft log entry. Raises ApiError."""
     first, previous = [BeginSwap(row.id, row.version)], None
     if row.kind in ("restore", "rollback", "undo") and not row.lacks_data:
         collect = partial(collect_contents, call.deps, call.state, row.stack, is_strict=False)
@@ -90,7 +96,7 @@ async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPl
     contents, warnings = repair_directories(contents)
     certificates = {}
     for name, pem in contents.certificates.items():
-        # A certificate that exists may have been renewed since.
+        # Keep an existing certificate, since it may have been renewed since the backup.
         if find_row(call.state, "certificates", row.stack, name) is None:
             try:
                 await call.deps.certificates.read(pem.chain, pem.key)
@@ -156,7 +162,10 @@ class _Planner:
         return SwapPlan(changes, [*self._warnings, *values.warnings])
 
     def _plan_deletions(self) -> Iterator[Planned]:
-        """Also delete what cannot be updated: an app that was a job or had another mode, and the reverse."""
+        """Plan the deletion of the objects that the restore removes, or cannot update in place.
+
+        The latter are apps that become jobs, jobs that become apps, and apps whose mode changes.
+        """
         removed, wanted = list_removed(self._state, self._row), self._contents
         for name, app in map_rows(self._state, "apps", self._stack).items():
             if name in removed or name in wanted.jobs or wanted.apps.get(name, app.spec).mode != app.spec.mode:
@@ -177,7 +186,10 @@ class _Planner:
         return self._call.identity.reach(_CHANGE_POLICIES).holds(None)
 
     def _choose_policies(self) -> dict[str, NetworkPolicy]:
-        """The names of policies are unique in the cluster, so one of another namespace may have the name."""
+        """Return the saved network policies that can be restored, and warn about the others.
+
+        Policy names are unique across the cluster, so another namespace may have taken a name.
+        """
         chosen = {}
         for name, policy in self._contents.policies.items():
             present = self._state.network_policies.get(name)
@@ -202,7 +214,10 @@ class _Planner:
                 yield replace(spec, replicas=0) if name in self._contents.finished else spec
 
     def _list_jobs(self) -> Iterator[JobSpec]:
-        """A job without a schedule, such as a migration, must not run again: the restored data has its result."""
+        """Yield the job specs to restore, suspending any unscheduled job that would otherwise run.
+
+        Such a job, for example a migration, must not run again, because the restored data already has its result.
+        """
         for name, spec in self._contents.jobs.items():
             job = self._find("jobs", name)
             would_run = not (spec.schedule or spec.suspended) and (job is None or job.next_number == 1)
@@ -211,7 +226,7 @@ class _Planner:
             yield replace(spec, suspended=True) if would_run else spec
 
     def _plan_volumes(self) -> Iterator[Planned]:
-        """Volumes that exist keep their settings."""
+        """Plan the creation of the missing volumes. Existing volumes keep their settings."""
         for name, volume in self._contents.volumes.items():
             if self._find("volumes", name) is not None:
                 continue
@@ -231,7 +246,7 @@ class _Planner:
                 yield Planned("service", name, "create", self._request("POST", "/services", {"name": name}))
 
     def _plan_service_settings(self) -> Iterator[Planned]:
-        """Settings come last, because apps create their services, and weights name apps."""
+        """Plan the updates of service settings. They come last, because apps create services, and weights name apps."""
         present = dict(list_services(self._state, self._stack))
         served = {
             name

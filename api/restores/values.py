@@ -1,4 +1,7 @@
-"""Plans the return of secrets and config files to saved values. These become new versions, so nothing is lost."""
+"""Plans how a stack restore resets secrets and config files to their saved values.
+
+The saved values are written as new versions, so nothing is lost.
+"""
 
 from __future__ import annotations
 
@@ -32,13 +35,16 @@ _ROUTES = {
 
 
 class ValuePlan:
-    """`changes` restore the values. No version gets more than `rights`, or than its first author had."""
+    """The plan for restoring secrets and config files, whose operations are in `changes`.
+
+    The permissions recorded for a new version exceed neither `rights` nor those of its original author.
+    """
 
     def __init__(self, keys: Keys, state: State, contents: StackContents, rights: AuthorRights) -> None:
         self._keys, self._state, self._stack, self._rights = keys, state, contents.namespace, rights
         self._numbers: dict[tuple[str, str, int], int] = {}
         self._newest: dict[tuple[str, str], int] = {}
-        # A point from the middle of a password change has clients with a password that the server no longer accepts.
+        # A backup taken during a password change has clients with a password that the server no longer accepts.
         self._passwords = {
             name_password(spec.name)
             for spec in contents.workloads
@@ -61,7 +67,7 @@ class ValuePlan:
         ]
 
     def renumber(self, spec: W) -> W:
-        """Return a saved spec as a request that mounts the same values, under the numbers that they get here."""
+        """Return a saved spec with its mounts pointing to the version numbers that the restored values receive."""
 
         def change(table: str, mount: DataMount) -> DataMount:
             number = self._numbers.get((table, mount.name, mount.used_version))
@@ -75,7 +81,7 @@ class ValuePlan:
         return data_uses.map_data_mounts(spec, change)
 
     def renews(self, spec: WorkloadSpec) -> bool:
-        """Return whether a request mounts the newest version of something that the changes write."""
+        """Return whether `spec` mounts the newest version of a secret or config file that the plan writes."""
         written = {(each.kind, each.name) for each in self.changes}
         mounts = ((table, mount) for table in _ROUTES for mount in data_uses.list_data_mounts(spec, table))
         return any(mount.version is None and (_ROUTES[table][0], mount.name) in written for table, mount in mounts)
@@ -87,7 +93,7 @@ class ValuePlan:
             if value != saved.get_value():
                 self.warnings.append(f"{_ROUTES[table][0]} {name} keeps its current value, because {reason}")
             return
-        # New versions may push out the unused ones.
+        # Reuse only versions that are in use, since writing new versions may evict the unused ones.
         used = () if row is None else sorted(data_uses.list_used_versions(self._state, table, row.name))
         known = {self._read(row, number): number for number in used if number in row.versions}
         for version in saved.versions:
@@ -99,7 +105,10 @@ class ValuePlan:
         self._newest[table, name] = newest
 
     def _explain_keeping(self, table: str, name: str, saved: SavedData) -> str:
-        """Credentials for other systems have nothing to do with the stack's data, and old ones may have expired."""
+        """Explain why a secret or config file keeps its current value, or return "" if it is to be restored.
+
+        Credentials for other systems are unrelated to the stack's data, and the old ones may have expired.
+        """
         readers = [reader for reader, _ in data_uses.list_cluster_readers(self._state, table, self._stack, name)]
         if table == "secrets" and name not in self._mounted:
             if saved.type == "registry":
@@ -108,7 +117,7 @@ class ValuePlan:
         return f"{readers[0]} uses it" if readers else ""
 
     def _read(self, row: Versioned, number: int) -> bytes | None:
-        """Return None for a value that cannot be decrypted, which the restore then replaces."""
+        """Return a version's value, or None if it cannot be decrypted, in which case the restore replaces it."""
         try:
             return read_value(self._keys, self._state, row, number)
         except SecretUnavailable:

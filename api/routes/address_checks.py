@@ -1,4 +1,4 @@
-"""Asks the nodes or the cloud provider whether a new floating address is free, and whether a node can hold it."""
+"""Checks with the nodes or the cloud provider that a new floating IP address is free, and that a node can hold it."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from consensus.store.state import State
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS, ProbeRequest, ProbeResult
 
 RELEASE_WAIT_S = 10.0
-"""How long a creation waits for a node to give up the same address, which was deleted just before."""
+"""How long creating an address waits for a node to release it, in case it was deleted just before."""
 _RELEASE_POLL_S = 0.25
 _MOST_REASONS = 3
 
 
 async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[str]:
-    """Check a new address, and return warnings for the user.
+    """Check a new floating address, and return warnings for the user.
 
     Raises:
-        InvalidRequest: no node can hold it, or its provider refuses it.
-        Conflict: a machine has it.
-        Unavailable: no node that could find this out answers.
-        CloudError, GatewayError: its provider cannot be asked.
+        InvalidRequest: no node can hold the address, or its provider refuses it.
+        Conflict: another machine already uses the address.
+        Unavailable: none of the nodes that could check the address responds.
+        CloudError, GatewayError: the provider cannot be reached.
     """
     if (refusal := check_new_address(state, row)) is not None:
         raise translate_refusal(refusal)
@@ -52,7 +52,10 @@ async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[
 
 
 async def _probe_lan(deps: Deps, state: State, row: FloatingAddress, candidates: list[str]) -> dict[str, str]:
-    """Return why some of the candidates cannot hold the address, by node. Raises as `check_address` does."""
+    """Probe the LAN from each candidate node, and return the reason for each node that cannot hold the address.
+
+    Raises the same errors as `check_address`.
+    """
     results, silent = await _probe(deps, state, row, candidates)
     is_used = any(result.is_own or result.used_by for result in results.values())
     if is_used and await _wait_for_release(deps, state, row.address):
@@ -70,7 +73,7 @@ async def _probe_lan(deps: Deps, state: State, row: FloatingAddress, candidates:
 async def _probe(
     deps: Deps, state: State, row: FloatingAddress, candidates: list[str]
 ) -> tuple[dict[str, ProbeResult], dict[str, str]]:
-    """Return the results of the candidates that answer, and the errors of the others, both by node."""
+    """Return the probe results of the candidates that respond, and the errors of the others, both keyed by node."""
 
     async def ask(node_id: str) -> ProbeResult | None:
         if node_id not in candidates:
@@ -84,7 +87,7 @@ async def _probe(
 
 
 async def _wait_for_release(deps: Deps, state: State, address: str) -> bool:
-    """Wait until no node has `address` as a floating address. Return False if one still has it at the end."""
+    """Wait until no node holds `address` as a floating address. Returns False on timeout."""
     with trio.move_on_after(RELEASE_WAIT_S):
         while True:
             answers, _ = await call_nodes(state, deps.nodes, None, ADDRESS_STATUS, None)
@@ -108,7 +111,7 @@ def _refuse_used(address: str, results: Mapping[str, ProbeResult]) -> None:
 
 
 def _join_reasons(reasons: Mapping[str, str]) -> str:
-    """Return the reasons of nodes as one text, in which nodes with the same reason stand together."""
+    """Join the nodes' reasons into one message, grouping nodes that have the same reason."""
     nodes_by_reason: dict[str, list[str]] = {}
     for node_id, reason in sorted(reasons.items()):
         nodes_by_reason.setdefault(reason, []).append(node_id)

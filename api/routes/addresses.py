@@ -1,4 +1,4 @@
-"""Floating addresses: create, list, get, delete."""
+"""API routes to create, list, get and delete floating IP addresses."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ ADDRESS = Noun(
 
 
 class AddressCreated(Struct, frozen=True, kw_only=True):
-    """A created floating address.
+    """The result of creating a floating address.
 
     Attributes:
-        address: in its canonical form.
-        warnings: about nodes that cannot hold it.
+        address: the address in its canonical form.
+        warnings: warnings about nodes that cannot hold it.
     """
 
     address: str
@@ -56,7 +56,8 @@ async def create_address(call: Call) -> Response:
     if state.feature_level < (level := get_row_table(FloatingAddress).level):
         raise translate_refusal(refuse_level(state.feature_level, level))
     known = state.addresses.get(row.address)
-    # The log answers for an address that exists: with a conflict, or as before if the Idempotency-Key is repeated.
+    # For an existing address, let the Raft command decide: a conflict, or the earlier result if the Idempotency-Key is
+    # repeated.
     warnings = await check_address(call.deps, state, row) if known is None or known.suspended else []
     await call.propose(CreateAddress(row))
     answer = AddressCreated(address=row.address, message="Address created successfully", warnings=warnings)
@@ -64,7 +65,10 @@ async def create_address(call: Call) -> Response:
 
 
 async def delete_address(call: Call) -> Response:
-    """Delete a floating IP address. Its node releases it; an address of a cloud provider stays in the account."""
+    """Delete a floating IP address.
+
+    The node that holds it releases it. A cloud provider's address stays in the provider's account.
+    """
     address = call.path["address"]
     await call.propose(DeleteAddress(address))
     return Response(Message(name=address, message="Address deleted successfully"))

@@ -1,4 +1,4 @@
-"""Receivers of alerts: webhooks, chats, e-mail, Alertmanager, and monitors of the cluster's heartbeat."""
+"""API routes for alert receivers: webhooks, chat services, e-mail, Alertmanager and heartbeat monitors."""
 
 from __future__ import annotations
 

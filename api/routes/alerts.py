@@ -1,4 +1,4 @@
-"""Alerts, and their acknowledgement."""
+"""API routes to list, get and acknowledge alerts."""
 
 from __future__ import annotations
 
@@ -79,7 +79,10 @@ ALERT = Noun(
 
 
 async def acknowledge(call: Call) -> Response:
-    """Acknowledge an alert. It is resolved only when its cause ends, except `disk-reverted`, which is resolved now."""
+    """Acknowledge an alert.
+
+    An alert is resolved only when its cause ends, except for `disk-reverted`, which acknowledging resolves.
+    """
     alert_id = call.path["id"]
     await call.propose(AcknowledgeAlert(alert_id, call.identity.username))
     return Response(Message(id=alert_id, message="Alert acknowledged successfully"))

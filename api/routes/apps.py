@@ -1,4 +1,4 @@
-"""Apps: deploy, list, get, scale, stop, start, restart, delete."""
+"""API routes to deploy, list, get, scale, stop, start, restart and delete apps."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ class DeployAnswer(Struct, frozen=True, omit_defaults=True):
     """The result of a deploy.
 
     Attributes:
-        container_ids: those of the first 500 replicas. Later ones are created a moment later.
-        warnings: what the deploy could not do as requested.
-        deployment_id: the deployment that updates the app, if it existed.
+        container_ids: the IDs of the first 500 replicas. Any further replicas are created shortly afterwards.
+        warnings: anything that the deploy could not do as requested.
+        deployment_id: the deployment that updates the app, if the app already existed.
     """
 
     app_id: str
@@ -59,10 +59,10 @@ class DeployAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 class DryRunAnswer(Struct, frozen=True, omit_defaults=True):
-    """The outcome that a deploy would have.
+    """The predicted outcome of a deploy.
 
     Attributes:
-        preempted: the containers that would be stopped to make room, and queued again.
+        preempted: the containers that would be stopped to free capacity, and queued again.
         image_digest: the digest that all replicas would run.
     """
 
@@ -80,7 +80,7 @@ class ScaleBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ScaleAnswer(Struct, frozen=True):
-    """The result of a change of the number of replicas."""
+    """The result of scaling an app."""
 
     name: str
     previous_replicas: int
@@ -176,7 +176,10 @@ async def scale(call: Call) -> Response:
 
 
 async def stop_app(call: Call) -> Response:
-    """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
+    """Stop an app's containers.
+
+    The app keeps its settings, and remembers its replica count for the next start.
+    """
     name = call.path["app_name"]
     call.has_dump = call.query.boolean(_HAVE_DUMP.name)
     command = StopApp(name) if call.state.feature_level >= ENDING_APPS else ScaleApp(name, replicas=0)
@@ -184,7 +187,7 @@ async def stop_app(call: Call) -> Response:
 
 
 async def start_app(call: Call) -> Response:
-    """Start a stopped app with as many replicas as before, or replace the replicas that have exited or failed."""
+    """Start a stopped app with its previous replica count, or replace replicas that have exited or failed."""
     app = call.require_row(call.state.apps, "app_name", "app")
     replicas = app.spec.replicas
     if is_stopped(call.state, app):
@@ -195,11 +198,11 @@ async def start_app(call: Call) -> Response:
 
 
 async def _recall_replicas(call: Call, app: App) -> int:
-    """Return the number of replicas before a stop that an earlier version has not recorded."""
+    """Recover an app's replica count from before a stop that an earlier version did not record."""
     wanted = Filter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
     events = await all_remembered(call.deps.replica, wanted, since=None)
     numbers = [int(event.data["previous_replicas"]) for event in reversed(events) if event.type == "app_scaled"]
-    # Nodes forget old events, but not the revision that was deployed.
+    # Old events are pruned, so fall back to the deployed revision.
     return next(filter(None, numbers), call.state.specs[app.name, app.revision].replicas or 1)
 
 
@@ -214,7 +217,8 @@ async def _resize(call: Call, command: ScaleApp | StopApp | StartApp, message: s
 async def restart(call: Call) -> Response:
     """Restart an app by replacing its replicas one at a time.
 
-    With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose file.
+    With `pull_policy: always`, the new replicas get the tag's newest image, unless the app is a service of a compose
+    file.
     """
     body = await call.decode_body(NameBody)
     name = call.resolve_key("apps", body.name)
@@ -224,7 +228,10 @@ async def restart(call: Call) -> Response:
 
 
 async def _deploy_newer_image(call: Call, name: str) -> bool:
-    """Return whether a deployment replaces the replicas, as `kubectl rollout restart` does after a tag has moved."""
+    """Start a deployment if the app's image tag has moved, and return whether one was started.
+
+    This matches what `kubectl rollout restart` does after a tag has moved.
+    """
     app = call.state.apps.get(name)
     if app is None or app.spec.pull_policy != "always" or not app.spec.image_digest or call.depth:
         return False
@@ -248,7 +255,7 @@ async def _deploy_newer_image(call: Call, name: str) -> bool:
 
 
 async def delete_app(call: Call) -> Response:
-    """Delete an app with its containers."""
+    """Delete an app and its containers."""
     name = call.path["app_name"]
     await call.propose(DeleteApp(name=name))
     return Response(Message(name=short(name), message="Application deleted successfully"))

@@ -1,4 +1,4 @@
-"""Tells who restores a dump or a base backup that the database's WAL archive has later commits."""
+"""Warns if a database's WAL archive is newer than the dump or base backup being restored."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from runtime.volumes.results import VolumeError
 log = structlog.get_logger()
 
 _LISTING_S = 20.0
-"""The restore does not need the archive, so a slow target must not delay it for long."""
+"""Timeout for listing the archive. The restore does not need it, so a slow target must not delay it for long."""
 
 
 async def describe_archive_reach(call: Call, volume: Volume, spec: BackupSpec, backup: str, node_id: str) -> str:
-    """Return a sentence about the commits after `backup`, as node `node_id` finds them; "" if it finds none.
+    """Return a hint if node `node_id` finds archived commits that are newer than `backup`, or else "".
 
-    Call this before the restore, after which the archive also has the restored data.
+    Call this before the restore, because afterwards the archive also contains the restored data.
     """
     state, name = call.state, parse_name(backup)
     database = next(iter(list_volume_databases(state, volume.name)), None)

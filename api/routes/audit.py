@@ -1,4 +1,4 @@
-"""The audit log, newest entries first."""
+"""API route that lists the audit log, newest entries first."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from consensus.rights.access import Access
 
 
 class AuditItem(Struct, frozen=True, kw_only=True):
-    """An entry of the audit log.
+    """An entry in the audit log.
 
     Attributes:
-        id: the number of the entry; entries are numbered consecutively and never reuse a number.
-        outcome: ``done``, or the code of the error.
-        key_id: the API key of the request, and `key_name` its name; both are empty for a login or a password.
+        id: the entry's number. Numbers are consecutive and never reused.
+        outcome: ``done``, or the error code.
+        key_id: the ID of the request's API key, whose name is `key_name`. Both are empty for a login token or a
+            password.
         login: how the user logged in: ``password``, ``totp``, ``recovery-code`` or ``provider:NAME``; ``basic`` for a
-            password in the request itself, ``run:PIPELINE`` for a pipeline's run; empty for an API key.
-        session_id: the same for a login and all requests with its token; for a pipeline's run, its id.
-        objects: what the request has written, or has tried to, such as ``create job shop/report``.
+            password in the request itself, ``run:PIPELINE`` for a pipeline run; empty for an API key.
+        session_id: an ID shared by a login and all requests with its token; for a pipeline run, the run's ID.
+        objects: the objects that the request wrote or tried to write, such as ``create job shop/report``.
     """
 
     id: int

@@ -1,4 +1,4 @@
-"""Login and logout, API keys, and rotation of the key that signs tokens."""
+"""API routes for login and logout, API keys, and rotation of the key that signs tokens."""
 
 from __future__ import annotations
 
@@ -40,14 +40,17 @@ from consensus.store.state import State
 
 _MOST_SERVERS = 10
 MAX_GENERATIONS = 16
-"""The longest chain of keys that created each other. Each of them is checked in every request of the last one."""
+"""The maximum length of a chain of API keys that created each other.
+
+Every request with the last key checks all keys in the chain.
+"""
 
 
 class LoginBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The credentials of a login.
+    """The credentials for a login.
 
     Attributes:
-        code: for a user with a second factor, the code of the authenticator app or a recovery code.
+        code: if the user has two-factor authentication, the code from the authenticator app or a recovery code.
     """
 
     username: str
@@ -56,10 +59,10 @@ class LoginBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LoginAnswer(Struct, frozen=True, kw_only=True):
-    """The token of a login.
+    """The result of a login, including the session token.
 
     Attributes:
-        servers: the URLs of up to 10 nodes, to which a client with the cluster's CA can fail over.
+        servers: the URLs of up to 10 nodes, to which a client that has the cluster's CA certificate can fail over.
         must_enrol: whether the token only permits setting up two-factor authentication, which the cluster requires.
     """
 
@@ -73,12 +76,12 @@ class LoginAnswer(Struct, frozen=True, kw_only=True):
 
 
 class IdentityAnswer(Struct, frozen=True, kw_only=True):
-    """The user who has sent the request.
+    """The user who sent the request.
 
     Attributes:
-        role: the user's. An API key may have less.
-        api_key: the name of the request's API key; null for a login or a password.
-        expires_at: when the token or the key ends; null for never.
+        role: the user's role. An API key may have fewer permissions.
+        api_key: the name of the request's API key; null for a login token or a password.
+        expires_at: when the token or the key expires; null if it never does.
         totp: whether two-factor authentication is enabled; `recovery_codes_left` counts the unused recovery codes.
         must_enrol: whether these credentials only permit setting up the required two-factor authentication.
     """
@@ -94,11 +97,12 @@ class IdentityAnswer(Struct, frozen=True, kw_only=True):
 
 
 class KeyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new API key. At most one of `expires_at` and `expires_in` is set.
+    """A request to create an API key. Set at most one of `expires_at` and `expires_in`.
 
     Attributes:
-        role: at most your own. By default the key gets your role, and your roles in tenants.
-        expires_at: a key that is created with a key ends with that one at the latest.
+        role: the key's role, which cannot exceed your own. By default the key gets your role, and your roles in
+            tenants.
+        expires_at: when the key expires. A key that is created with another key expires no later than that key.
     """
 
     name: Annotated[str, Meta(min_length=1, max_length=128)]
@@ -111,8 +115,8 @@ class KeyItem(Struct, frozen=True, kw_only=True):
     """An API key.
 
     Attributes:
-        parent_id: the key that created it, and with which it is revoked; null if a user did.
-        tenants: tenant id → the role that the key has in the tenant's namespaces, besides `role`.
+        parent_id: the key that created this key, and whose revocation also revokes it; null if a user created it.
+        tenants: the key's role in each tenant's namespaces, keyed by tenant ID. These apply in addition to `role`.
     """
 
     __schema_name__ = "api.routes.auth.KeyItem"
@@ -162,7 +166,7 @@ async def login(call: Call) -> Response:
 
 
 def start_session(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
-    """Issue a token for an authenticated user, and note that in the audit log. `login` is as in `AuditNote`."""
+    """Issue a token for an authenticated user, and record that in the audit log. `login` is as in `AuditNote`."""
     session_id = secrets.token_hex(16)
     call.services.journal.note(
         user_id=user.id,
@@ -193,7 +197,7 @@ def start_session(call: Call, user: User, login: str, *, longest_s: float = math
 
 
 def _list_servers(state: State) -> list[str]:
-    """Return the URLs of the oldest members, which are the least likely to be removed, as machines of pools are."""
+    """Return the API URLs of the oldest members. They are the least likely to be removed, unlike node pool machines."""
     members = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT)
     oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MOST_SERVERS]
     return [format_origin("https", node) for node in oldest]
@@ -242,10 +246,11 @@ def key_item(key: ApiKey) -> KeyItem:
 
 
 def may_see_key(context: ReadContext, key: ApiKey) -> bool:
-    """Whether the client may see and revoke `key`.
+    """Return whether the client may see and revoke `key`.
 
-    Users see their keys, and admins all. A key sees itself and its descendants. If it has all rights of its user, it
-    also sees what the user does, except its ancestors and keys that outlast it.
+    Users see their own keys, and admins see all keys. A client that uses an API key sees that key and its descendants.
+    If that key has all its user's permissions, the client also sees the user's other keys, except its own ancestors and
+    keys that expire later than it does.
     """
     identity = context.identity
     if key.created_by != identity.user_id and identity.access is not Access.ADMIN:
@@ -274,7 +279,7 @@ async def create_key(call: Call) -> Response:
         created_at_s=call.now_s,
         expires_at_s=delegation.limit_expiry(call, _expiry_s(body, call.now_s)),
         parent_id=(identity.key_id or "") if is_bound else "",
-        # During an upgrade, a user without a role is told that the key needs the newer level.
+        # During an upgrade, this makes a user without a role get an error that the key needs the newer feature level.
         tenants=_find_tenant_roles(call) if not body.role and (is_bound or not role) else {},
     )
     _authorise_key(call, key)
@@ -291,19 +296,19 @@ async def create_key(call: Call) -> Response:
 
 
 def _find_role_of_groups(identity: Identity) -> str:
-    """Return the role for a key of a user without a role of their own: the highest of their groups' roles, or ""."""
+    """Return the key's role for a user without a role of their own: the highest role among their groups, or ""."""
     grant = identity.grants[-1]
     return grant.access.role if grant.access >= Access.VIEW else next(filter(None, grant.roles), "")
 
 
 def _find_tenant_roles(call: Call) -> dict[str, str]:
-    """The client's roles in tenants, which a key without a chosen role gets."""
+    """Return the client's roles in tenants, which a key inherits if no role is specified."""
     identity = call.identity
     return identity.keys[0].tenants if identity.keys else grants.find_tenant_roles(call.state, identity.user_id)
 
 
 def _authorise_key(call: Call, key: ApiKey) -> None:
-    """Raises PermissionDenied if the new key would allow more than the client may do."""
+    """Raise PermissionDenied if the new key would allow more than the client may do."""
     identity = call.identity
     of_user, grant = identity.grants[0], grants.of_key(call.state, key)
     if key.role not in of_user.roles and grant.access > of_user.access and not _narrows(of_user, key.role):
@@ -315,18 +320,24 @@ def _authorise_key(call: Call, key: ApiKey) -> None:
 
 
 def _narrows(grant: grants.Grant, role: str) -> bool:
-    """Whether the built-in `role` selects a part of what `grant` allows in namespaces, such as reading a tenant."""
+    """Return whether the built-in `role` selects a subset of what `grant` allows in namespaces.
+
+    An example is read-only access to a tenant.
+    """
     verb = "read" if role == Role.VIEWER else "update"
     needs = (Need(ROLE_ACCESS[Role(role)], f"{resource}:{verb}") for resource in NAMESPACED)
     return role != Role.ADMIN and any(not grant.reach(need).nowhere for need in needs)
 
 
 def repeatable_seed(call: Call, kind: str) -> bytes | None:
-    """The seed for a secret of this kind. With an Idempotency-Key, a retry at any node returns the same secret."""
+    """Derive the seed for a new secret from the request's Idempotency-Key, or return None if it has none.
+
+    A retry at any node then returns the same secret.
+    """
     key = call.idempotency_key
     if key is None:
         return None
-    # Other credentials of the same name must not get the secret by repeating the request.
+    # Other credentials with the same user name must not obtain the secret by repeating the request.
     identity = call.identity
     client = f"{identity.user_id}/{identity.key_id or identity.credentials_version}"
     return hmac.digest(call.deps.token_key(), f"{kind}/{client}/{key}".encode(), hashlib.sha256)
@@ -361,7 +372,7 @@ async def delete_key(call: Call) -> Response:
 
 
 async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
-    """Replace the key that signs tokens. The old key verifies until `previous_until_s`, in Unix time.
+    """Replace the key that signs tokens. The old key stays valid for verification until Unix time `previous_until_s`.
 
     Raises ApiError.
     """

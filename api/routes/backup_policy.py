@@ -1,4 +1,4 @@
-"""The cluster's backup policy, and the passphrase of its repository."""
+"""API routes for the cluster's backup policy, and for the passphrase of its backup repository."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ _Passphrase = Annotated[str, Meta(min_length=1, max_length=4096)]
 
 
 class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Settings of the backup policy. Those that are left out stay as they are.
+    """A change to the backup policy's settings. Omitted fields are left unchanged.
 
     Attributes:
-        schedule: a cron expression, or ``off``; at first ``0 3 * * *``.
-        time_zone: the IANA time zone of all schedules; at first UTC.
-        verify_schedule: when restores are tested: a cron expression, or ``off``; at first ``0 5 * * 0``.
-        keep_hours: for how many hours all recovery points are kept, in addition to those of `keep`; at first 48.
-        verify_budget_bytes: how much scheduled restore tests download in a month; 0 for no limit, at first 50 GiB.
+        schedule: when backups run: a cron expression, or ``off``. Initially ``0 3 * * *``.
+        time_zone: the IANA time zone of all schedules. Initially UTC.
+        verify_schedule: when restores are tested: a cron expression, or ``off``. Initially ``0 5 * * 0``.
+        keep_hours: how many hours to keep all recovery points, in addition to those that `keep` retains. Initially 48.
+        verify_budget_bytes: how much scheduled restore tests may download per month; 0 for no limit. Initially 50 GiB.
     """
 
     schedule: Schedule | None = None
@@ -68,7 +68,10 @@ class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class BackupPolicyBody(BackupPolicyChange, frozen=True, kw_only=True):
-    """The repository for all backups. `passphrase` protects a new one, or opens an existing one; it is not stored."""
+    """A request to set up the repository for all backups.
+
+    `passphrase` protects a new repository, or opens an existing one. It is not stored.
+    """
 
     target: DirectoryTarget | S3Body
     passphrase: _Passphrase
@@ -98,7 +101,10 @@ def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
 
 
 def _authorise_key(call: Call) -> None:
-    """Who knows the passphrase has all data, secrets and keys of the cluster."""
+    """Require every permission, since the repository's passphrase exposes all the cluster's data, secrets and keys.
+
+    Also raises Conflict if the cluster is only a rehearsal of a recovery.
+    """
     for need in call.services.table.needs:
         call.identity.authorise_in(need, None)
     if call.state.is_rehearsal:
@@ -111,7 +117,10 @@ async def get_backup_policy(call: Call) -> Response:
 
 
 async def init_backups(call: Call) -> Response:
-    """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
+    """Set up the backup repository.
+
+    This creates or opens the repository, tests it from all nodes, and sends all future backups to it.
+    """
     _authorise_key(call)
     body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
     target, secret_key = read_target(call, body.target)
@@ -133,7 +142,7 @@ async def init_backups(call: Call) -> Response:
     warnings += await _probe_nodes(call, access)
     await call.propose(replace(command, access=access, repository_id=repository.id))
     if known is not None and known.repository_id == repository.id:
-        # The location may be an outdated copy.
+        # The location may hold an outdated copy of the same repository.
         warnings += await check_backups(call, sorted(call.state.stack_backups))
     elif known is not None:
         place = describe_target(known.access.target)
@@ -151,7 +160,10 @@ async def init_backups(call: Call) -> Response:
 async def _refuse_exposed(
     call: Call, known: BackupPolicy, target: Target, secret_key: str | None, passphrase: str
 ) -> None:
-    """After a lock-out, another repository must have a new key and a new passphrase. Raises StoreError too."""
+    """Require a new key and passphrase for a new repository if a locked-out node may know the old ones.
+
+    Raises InvalidRequest, and also StoreError.
+    """
     location, node = open_location(target, secret_key), known.exposed_to
     with suppress(NoRepository):
         if (await read_key_file(location)).id == known.repository_id:
@@ -159,7 +171,7 @@ async def _refuse_exposed(
         used = set(await location.open(CLUSTERS).list_folders())
         if (cluster := call.state.cluster) is not None and not used.isdisjoint((cluster.id, *cluster.earlier_ids)):
             raise InvalidRequest(f"target: expected a new location, because node {node} may know the key of {location}")
-    # The old S3 key may be revoked by now, and the new one may not reach the old location. Then nothing is known.
+    # The old S3 key may be revoked by now, and the new one may not reach the old location. The check is then skipped.
     with suppress(Conflict), use_repository(call) as repository:
         candidates = [repository.location]
         old = known.access.target
@@ -182,7 +194,7 @@ def _warn_of_exposure(call: Call, known: BackupPolicy, target: Target) -> Iterat
 
 
 async def _describe_protection(repository: Repository) -> list[str]:
-    """Return warnings about what the location does with deletions. Raises StoreError."""
+    """Return warnings about how the repository's storage handles deletions. Raises StoreError."""
     store, warnings = repository.location.open(), [APPEND_ONLY] * repository.is_append_only
     if isinstance(store, S3Store) and await store.is_versioned(KEY_FILE):
         warnings.append(
@@ -195,7 +207,7 @@ async def _describe_protection(repository: Repository) -> list[str]:
 
 
 def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "target") -> tuple[Target, str | None]:
-    """Return the target to store, and its secret key. Raises InvalidRequest about `field`."""
+    """Validate a backup target, and return it in stored form with its secret key. Raises InvalidRequest for `field`."""
     target: Target
     if isinstance(given, DirectoryTarget):
         target, secret_key = given, None
@@ -210,7 +222,7 @@ def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "targe
 async def _provide_repository(
     call: Call, target: Target, secret_key: str | None, passphrase: str
 ) -> tuple[Repository, list[str]]:
-    """Return the repository, and warnings. Raises StoreError."""
+    """Create the repository or open the existing one, and return it with warnings. Raises StoreError."""
     location, cluster = open_location(target, secret_key), call.state.cluster
     if cluster is None:
         raise Conflict("the cluster is not bootstrapped yet")
@@ -232,7 +244,10 @@ async def _provide_repository(
 
 
 async def _probe_nodes(call: Call, access: RepositoryAccess) -> list[str]:
-    """Return warnings about lost nodes. Raises InvalidRequest if another node cannot use the repository."""
+    """Test the repository from all nodes, and return a warning for each unreachable node.
+
+    Raises InvalidRequest if a reachable node cannot use the repository.
+    """
 
     async def probe(node_id: str) -> str:
         try:
@@ -259,14 +274,14 @@ async def update_backup_policy(call: Call) -> Response:
 
 
 async def delete_backup_policy(call: Call) -> Response:
-    """Stop all backups, and disconnect the repository. Its contents are kept."""
+    """Stop all backups and disconnect the repository. Its contents are kept."""
     place = describe_target(_require_policy(call).access.target)
     await call.propose(DeleteBackupPolicy())
     return Response(Message(name=place, message="Backups are disabled; the repository is kept"))
 
 
 async def change_backup_passphrase(call: Call) -> Response:
-    """Change the passphrase of the repository, for all its recovery points."""
+    """Change the backup repository's passphrase. This applies to all its recovery points."""
     _authorise_key(call)
     body = await call.decode_body(PassphraseBody)
     with use_repository(call) as repository:

@@ -1,4 +1,4 @@
-"""Backup schedules of volumes, backups on demand, and stored backups."""
+"""API routes for volume backup schedules, on-demand backups, and the stored backups."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class StoredItem(Struct, frozen=True):
 
     Attributes:
         name: the value for `backup` in ``POST /volumes/{volume_name}/restore``.
-        warning: for the newest backup, why it may not be the wanted one; otherwise null.
+        warning: for the newest backup, a reason why it may be the wrong one to restore; otherwise null.
     """
 
     name: str
@@ -75,7 +75,7 @@ class StoredItem(Struct, frozen=True):
 
 
 class StartedAnswer(Struct, frozen=True):
-    """The number of a started backup or verification."""
+    """The response to starting a backup or a verification, including its number."""
 
     name: str
     number: int
@@ -100,16 +100,16 @@ def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | Non
         sealed = known.target.secret_key_sealed
         moves = same_fields(S3Place, given) != same_fields(S3Place, known.target)
         if sealed is not None and moves and not call.reach.everywhere:
-            # The key may be an admin's, and also open the backups of other namespaces.
+            # The stored key may be an admin's, which also gives access to other namespaces' backups.
             raise InvalidRequest("target.secret_access_key: required with another endpoint, region, bucket or prefix")
     return S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed, guarded=_is_guarded(call, given, known))
 
 
 def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
-    """Whether nodes must check where the endpoint leads. That depends on who has chosen the place.
+    """Return whether nodes must verify the address of the S3 endpoint, which depends on who chose the location.
 
-    So an admin who suspends a member's schedule does not approve its endpoint, and a member who gives an admin's
-    schedule a new key does not stop it.
+    An admin who only suspends a member's schedule therefore does not approve its endpoint, and a member who only gives
+    an admin's schedule a new key does not break it.
     """
     if given.endpoint is None or call.state.feature_level < GUARDED_SERVERS:
         return False
@@ -121,7 +121,10 @@ def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
 
 
 def _lacks_only_mark(call: Call, passphrase: str, sealed: bytes | None) -> bool:
-    """Releases up to 0.6.0 sent the byte-order mark of a passphrase file. The schedule's WAL archive still needs it."""
+    """Return whether `passphrase` equals the stored passphrase apart from a leading byte-order mark.
+
+    Releases up to 0.6.0 sent a passphrase file's byte-order mark, and the schedule's WAL archive still needs it.
+    """
     try:
         return bool(passphrase and sealed and call.deps.unseal(sealed) == f"\ufeff{passphrase}".encode())
     except CryptoError:
@@ -129,7 +132,9 @@ def _lacks_only_mark(call: Call, passphrase: str, sealed: bytes | None) -> bool:
 
 
 def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> BackupSpec:
-    """Raises InvalidRequest, PermissionDenied."""
+    """Build and validate a backup spec, keeping omitted secrets from `known`. Raises InvalidRequest,
+    PermissionDenied.
+    """
     passphrase = None if known is None else known.passphrase_sealed
     if body.passphrase is not None and not _lacks_only_mark(call, body.passphrase, passphrase):
         passphrase = _seal(call)(body.passphrase.encode()) if body.passphrase else None
@@ -144,7 +149,7 @@ def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> Ba
 
 
 def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, approve: bool) -> BackupSpec:
-    """Return `spec`, whose volume is a key, with the app and the approval of its dump. Raises InvalidRequest."""
+    """Fill in the app and the approval of the dump in `spec`, whose volume must be a key. Raises InvalidRequest."""
     volume, dump = call.state.volumes.get(spec.volume), spec.dump
     if dump is None:
         return spec
@@ -154,7 +159,7 @@ def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, ap
     apps = list(map_apps(call.state, volume.name))
     if dump.app is None and len(apps) == 1:
         dump = replace(dump, app=apps[0])
-    # A schedule whose app is gone can still be changed.
+    # A schedule whose app no longer exists can still be changed.
     if dump.app not in apps and (known is None or (known.volume, known.dump) != (volume.name, dump)):
         raise InvalidRequest(
             f"dump.app: expected the name of an app that mounts volume {short(volume.name)!r}"
@@ -196,7 +201,7 @@ async def create(call: Call) -> Response:
 
 async def update(call: Call) -> Response:
     """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
-    # The command has the stored passphrase and S3 key, unless the body replaces them.
+    # The command includes the stored passphrase and S3 key, unless the body replaces them.
     call.depend_on("backup_schedules", call.path["name"])
     known, body = _schedule(call), await call.decode_body(ScheduleBody)
     if short(body.name) != short(known.name):
@@ -204,7 +209,8 @@ async def update(call: Call) -> Response:
     spec = replace(_spec(call, body, known.spec), name=known.name)
     namespace = call.state.volumes[known.spec.volume].namespace
     if spec.dump is not None and split(spec.volume)[0] in (None, namespace):
-        # The cluster finds the volume's key only when it applies the command, and the dump is checked before.
+        # Resolve the volume's key here. The cluster does so only when it applies the command, but the dump is checked
+        # earlier.
         volume = find_or_make_key(map_namespaces(call.state, "volumes"), namespace, short(spec.volume))
         spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
@@ -215,14 +221,14 @@ async def update(call: Call) -> Response:
 
 
 def _name_place(spec: BackupSpec) -> tuple[str | None, ...]:
-    """Return what decides which stored backups a schedule finds."""
+    """Return the values that determine which stored backups a schedule sees: its volume and its target location."""
     target = spec.target
     place = (target.endpoint, target.bucket, target.prefix) if isinstance(target, S3Target) else (target.path,)
     return short(spec.volume), *place
 
 
 async def _check_target(call: Call, spec: BackupSpec) -> list[str]:
-    """Return the warnings about the target of a schedule that was just written. The cluster has chosen its key."""
+    """Return warnings about the target of a schedule that was just written, using the key the cluster gave it."""
     state = call.committed_state
     volume = state.volumes.get(spec.volume)
     found = [] if volume is None else state.list_backup_schedules(volume.name)
@@ -272,7 +278,7 @@ async def list_backups(call: Call) -> Response:
 
 
 async def download(call: Call) -> Stream:
-    """Download a backup of a schedule, as a compressed tar archive or dump. An encrypted backup is decrypted."""
+    """Download a backup as a compressed tar archive or dump. An encrypted backup is decrypted."""
     spec, name = _schedule(call).spec, parse_name(call.path["backup"])
     if name is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")

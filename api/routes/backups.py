@@ -1,4 +1,4 @@
-"""The backups of stacks under the cluster's policy, and their recovery points."""
+"""API routes for stack backups under the cluster's backup policy, and for their recovery points."""
 
 from __future__ import annotations
 
@@ -47,17 +47,18 @@ _CHECK = Parameter("check", Kind.BOOLEAN, "check the recovery points again first
 
 
 class BackupRunBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The stacks to back up. By default all that you may back up, unless their own schedule is off."""
+    """The stacks to back up. Defaults to all stacks that you may back up, except those whose schedule is off."""
 
     stacks: list[Name] = []
 
 
 class RequestedBackups(Struct, frozen=True):
-    """Backups that will start as soon as possible.
+    """The backups that were requested, and will start as soon as possible.
 
     Attributes:
-        numbers: by stack. Its backup has ended when `last.number` has reached this number.
-        state: whether the cluster state is uploaded, too.
+        numbers: the backup number for each stack. A stack's backup has ended when `last.number` has reached this
+            number.
+        state: whether the cluster state is uploaded too.
     """
 
     numbers: dict[str, int]
@@ -90,7 +91,7 @@ def list_own_stacks(call: Call) -> list[str]:
 
 
 async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress | None]:
-    """Return the progress of running backups; None if a node does not tell its share."""
+    """Return the progress of each stack's running backup, or None if one of its nodes did not report its share."""
     sums: dict[str, Progress | None] = {}
 
     async def ask(node_id: str, step: Step) -> None:
@@ -118,7 +119,7 @@ def _view(call: Call, stack: str, progress: Progress | None) -> StackBackupItem:
 
 
 async def list_stack_backups(call: Call) -> Response:
-    """List the last good backup of each stack, and the data that has none."""
+    """List each stack's last successful backup, and any data that is not backed up."""
     running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
     progress = await _measure_progress(call, running)
     stacks = list_own_stacks(call)
@@ -161,7 +162,10 @@ async def set_backup_settings(call: Call) -> Response:
 def _list_selection_problems(
     state: State, stack: str, settings: StackBackupSettings, present: StackBackupSettings
 ) -> Iterator[tuple[str, str]]:
-    """Check the new patterns and host paths against the stack. A deploy may add a mount after its settings."""
+    """Validate new exclusion patterns and host paths against the stack.
+
+    Host paths from a compose file are exempt, since a deploy may add the mount after it sets the backup settings.
+    """
     new = set(settings.exclude).difference(present.exclude)
     for name in (name for name in settings.named_volumes if list_patterns(new, name)):
         volume = find_volume(state, stack, name)
@@ -188,13 +192,16 @@ async def run_backups(call: Call) -> Response:
     ]
     command = RequestStackBackups(tuple(stacks), with_state=call.reach.everywhere and not body.stacks)
     await call.propose(command)
-    # Any backup that begins after `state` has all that was written before this request.
+    # Any backup that begins after `state` includes everything that was written before this request.
     numbers = {stack: get_stack_backup(state, stack).next_number for stack in stacks}
     return Response(RequestedBackups(numbers, command.with_state), status=202)
 
 
 async def list_recovery_points(call: Call) -> Response:
-    """List the recovery points in the repository, newest first, also those of deleted stacks and other clusters."""
+    """List the recovery points in the backup repository, newest first.
+
+    The list includes those of deleted stacks and of other clusters.
+    """
     stack, points, pinned = call.query.text("stack"), [], set[str]()
     names = call.reach.namespaces if stack is None else [_read_name(call, stack)]
     with use_repository(call) as repository:
@@ -207,12 +214,12 @@ async def list_recovery_points(call: Call) -> Response:
 
 
 async def pin_recovery_point(call: Call) -> Response:
-    """Keep a recovery point until it is unpinned, whatever the retention says."""
+    """Pin a recovery point, so that it is kept regardless of the retention policy."""
     return await _set_pinned(call, is_pinned=True)
 
 
 async def unpin_recovery_point(call: Call) -> Response:
-    """Let a recovery point expire like any other."""
+    """Unpin a recovery point, so that the retention policy applies to it again."""
     return await _set_pinned(call, is_pinned=False)
 
 
@@ -278,7 +285,10 @@ async def delete_recovery_point(call: Call) -> Response:
 
 
 async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> list[Unlisted]:
-    """Prune a deleted stack, and return its orphans. For any other stack, the next backup prunes and reports them."""
+    """Prune a deleted stack's data from the repository, and return its points that lack a manifest.
+
+    For any other stack, the next backup does the pruning and reports such points.
+    """
     if stack_backups.list_workloads(call.state, stack) or get_stack_backup(call.state, stack).running is not None:
         return []
     keep, failed = PointRetention(last=sys.maxsize), get_stack_backup(call.state, stack).failed_points

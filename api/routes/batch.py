@@ -1,4 +1,4 @@
-"""``POST /batch``: several operations in one request."""
+"""The API route ``POST /batch``, which runs several operations in one request."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.rights.access import Access
 
 
 class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A batch. With `atomic`, all operations must be changes, and if one fails, none is done."""
+    """A batch of operations. With `atomic`, all must be writes, and if one fails, none is applied."""
 
     operations: Annotated[list[Operation], Meta(min_length=1, max_length=MAX_OPERATIONS)]
     atomic: bool = False
@@ -28,7 +28,10 @@ class BatchAnswer(Struct, frozen=True):
 
 
 async def batch(call: Call) -> Response:
-    """Run several operations. With `atomic`, which allows only writes, either all or none are applied."""
+    """Run several operations in one request.
+
+    With `atomic`, which allows only writes, either all or none are applied.
+    """
     body = await call.decode_body(BatchBody)
     limits = call.services.limits
     reads = sum(each.method == "GET" for each in body.operations)

@@ -1,6 +1,6 @@
-"""The catalogue: its sources, their templates, and the stacks from these.
+"""API routes for the catalogue of app templates: its sources, their templates, and the installed stacks.
 
-The handlers import what they need, so that a daemon which never uses the catalogue does not load it.
+The handlers import lazily, so that a daemon which never uses the catalogue does not load it.
 """
 
 from __future__ import annotations
@@ -55,7 +55,10 @@ async def search_templates(call: Call) -> Response:
 
 
 async def get_template(call: Call) -> Response:
-    """Get a template with its variables and images, and the node access, ports and external volumes it requires."""
+    """Get a template.
+
+    The response lists its variables and images, and the node access, ports and external volumes that it requires.
+    """
     from api.formats.catalog import installing, sources
 
     reference = "/".join(filter(None, (_read_source(call), call.path["template_name"])))
@@ -73,21 +76,24 @@ def _read_source(call: Call) -> str:
 
 
 async def install_template(call: Call) -> Response:
-    """Install a template as a stack, or update such a stack, with its passwords and the user's changes kept."""
+    """Install a template as a stack, or update such a stack.
+
+    An update keeps the stack's passwords and the user's changes.
+    """
     from api.formats.catalog import installing
 
     return Response(await installing.install(call, await call.decode_body(TemplateInstallBody)))
 
 
 async def list_template_stacks(call: Call) -> Response:
-    """List the stacks that were installed from templates, and whether they have newer templates or images."""
+    """List the stacks installed from templates, and whether newer templates or images are available."""
     from api.formats.catalog import installing
 
     return Response(await installing.list_installed(call, refresh=bool(call.query.boolean(_REFRESH.name))))
 
 
 async def upgrade_template_stack(call: Call) -> Response:
-    """Upgrade a stack from a template to the newest images of its tags. Its settings are unchanged."""
+    """Upgrade a stack installed from a template to the newest images of its tags. Its settings are unchanged."""
     from api.formats.catalog import upgrading
 
     return Response(await upgrading.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
@@ -124,7 +130,7 @@ async def remove_catalog_source(call: Call) -> Response:
     name = call.path["source_name"]
     if all(each.name != name for each in sources.list_sources(call)):
         raise NotFound(f"there is no source {name!r}")
-    # Without a row, a public collection would be fetched again.
+    # Store an empty row for a public collection, which would otherwise be fetched again.
     is_public = name in call.deps.settings.public_catalogs
     await call.propose(SetCatalogSource(CatalogSource(name=name)) if is_public else DeleteCatalogSource(name))
     return Response(Message(name=name, message="Source removed successfully"))
@@ -136,7 +142,7 @@ _DEPLOYERS: Mapping[str, Any] = {
     "sifted": True,
     "batchable": False,
 }
-"""For those who may deploy in any namespace, because a team's templates may be private."""
+"""Access rules for users who may deploy in at least one namespace, because a team's templates may be private."""
 _ADMINS: Mapping[str, Any] = {"access": Access.ADMIN, "permission": "cluster:update", "batchable": False}
 ROUTES = (
     Route(

@@ -1,4 +1,4 @@
-"""Certificates of domains: upload, list, get, replace and delete. No operation returns a private key."""
+"""API routes to upload, list, get, replace and delete TLS certificates. No route returns a private key."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ class CertificateContents(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """The contents of a certificate.
 
     Attributes:
-        certificate: in PEM, with the certificates of the CAs between it and the root; in any order.
-        key: the private key in PEM, without a passphrase. It may be in `certificate` instead.
+        certificate: the certificate in PEM format, together with its intermediate CA certificates, in any order.
+        key: the private key in PEM format, without a passphrase. It may be included in `certificate` instead.
     """
 
     certificate: Pem
@@ -71,7 +71,7 @@ async def create(call: Call) -> Response:
 
 
 def _guard_api_domain(call: Call, key: str) -> None:
-    """Raise PermissionDenied if `key` names the certificate of the API's domain, and the client may not set that."""
+    """Raise PermissionDenied if `key` names the API domain's certificate and the client is not a cluster admin."""
     if short(key) == get_api_domain(call.state) and not call.identity.reach(_CHANGE_SETTINGS).everywhere:
         raise PermissionDenied(
             f"certificate {short(key)!r} serves the dashboard and the API: only admins of the cluster may change it"
@@ -79,7 +79,7 @@ def _guard_api_domain(call: Call, key: str) -> None:
 
 
 async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificate, DataKey]:
-    """Raises InvalidRequest."""
+    """Parse and validate an uploaded certificate, and encrypt its key. Raises InvalidRequest."""
     try:
         return await call.deps.certificates.read(body.certificate, body.key)
     except CertificateRefused as error:

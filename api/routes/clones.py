@@ -1,4 +1,4 @@
-"""The other uses of a restore: a rollback with data, a clone, and restore tests."""
+"""API routes that build on stack restores: rollbacks with data, clones, and restore tests."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from consensus.rights.access import Access
 
 
 class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What to roll back to; by default the state before the last deploy. The body may be left out.
+    """The target of a rollback with data. Defaults to the state before the last deploy. The body is optional.
 
     Attributes:
         to: the number of the deploy whose code and data to restore.
         point: the ID or time of a recovery point to use instead.
-        partial: whether to restore the deploy's snapshots even if some volumes have none, instead of a backup.
+        partial: whether to restore the deploy's snapshots even if some volumes have none, instead of using a backup.
         dry_run: whether to only check the rollback, and report what it would change.
     """
 
@@ -41,12 +41,13 @@ class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class StackCloneBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A new clone.
+    """A request to clone a stack.
 
     Attributes:
-        target: an unused namespace.
-        point: the ID or time of a recovery point; by default the newest, or the live data if the stack has no backup.
-        allow_outbound: whether its containers may reach the internet, the nodes and published ports.
+        target: the namespace of the clone, which must be unused.
+        point: the ID or time of a recovery point. Defaults to the newest, or to the live data if the stack has no
+            backup.
+        allow_outbound: whether the clone's containers may reach the internet, the nodes and published ports.
         dry_run: whether to only check the clone, and report what it would create.
     """
 
@@ -57,11 +58,11 @@ class StackCloneBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class BackupVerifyBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The backups to test. The body may be left out.
+    """The backups to test. The body is optional.
 
     Attributes:
-        stacks: by default all of yours that have a backup.
-        point: the ID or time of a recovery point; by default the newest.
+        stacks: the stacks to test. Defaults to all your stacks that have a backup.
+        point: the ID or time of a recovery point. Defaults to the newest.
     """
 
     stacks: list[Name] = []
@@ -69,13 +70,16 @@ class BackupVerifyBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class RequestedRestoreTests(Struct, frozen=True):
-    """The stacks whose tests are queued. `restore_test` in each one's backup status has the result."""
+    """The stacks whose restore tests were queued. The result appears in `restore_test` of each backup status."""
 
     stacks: list[str]
 
 
 async def roll_back_stack_data(call: Call) -> Response:
-    """Roll back a deploy together with its data migration. Later writes are removed, but kept for an undo."""
+    """Roll back a deploy together with its data migration.
+
+    Later writes are removed, but retained so that the rollback can be undone.
+    """
     require_visible_apps(call)
     stack = read_stack(call)
     authorise_restore(call, stack)
@@ -91,7 +95,10 @@ async def roll_back_stack_data(call: Call) -> Response:
 
 
 async def clone_stack(call: Call) -> Response:
-    """Copy a stack with its secrets and data into an isolated namespace. The response is a restore of the new stack."""
+    """Clone a stack, with its secrets and data, into an isolated namespace.
+
+    The response describes the restore that creates the new stack.
+    """
     stack = read_stack(call)
     body = await call.decode_body(StackCloneBody)
     check_point(body.point)
@@ -105,7 +112,10 @@ async def clone_stack(call: Call) -> Response:
 
 
 async def verify_backups(call: Call) -> Response:
-    """Test backups now: each stack is restored as an isolated clone, started, checked and deleted."""
+    """Test backups now.
+
+    Each stack is restored as an isolated clone, started, checked and deleted.
+    """
     body = await call.decode_body(BackupVerifyBody) if await call.has_body() else BackupVerifyBody()
     check_point(body.point)
     state = call.state

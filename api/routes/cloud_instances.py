@@ -1,4 +1,4 @@
-"""Machines at cloud providers: list all, and create, start, stop and delete those of the cluster."""
+"""API routes for cloud machines: list all, and create, start, stop and delete those that the cluster owns."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ from consensus.queries.machine_order import UnreachableCluster, make_machine_ord
 from consensus.rights.access import Access
 
 CREATED_WITHIN_S = 25.0
-"""How long a request waits for the provider. Then the machine is answered as pending."""
+"""How long a create request waits for the provider. After that, the machine is reported as pending."""
 FORCE = Parameter("force", Kind.BOOLEAN, "delete the machine without moving its containers to other nodes")
 _INSTANCE = "machine_name"
 
 
 class CloudInstanceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A new machine.
+    """A request to create a cloud machine.
 
     Attributes:
         provider: the name of a cloud provider.
-        region: that of the provider, or none.
-        disk_size_gb: by default that of the type or the image.
-        image: in the provider's words; by default the newest Debian.
-        network, ssh_keys: by default those of the provider.
-        labels: of the node that the machine becomes.
-        join: whether it becomes a node.
-        dry_run: only check the request at the provider.
+        region: the provider's region, or empty.
+        disk_size_gb: the disk size. Defaults to that of the instance type or the image.
+        image: the provider's name for the OS image. Defaults to the newest Debian.
+        network, ssh_keys: default to the provider's settings.
+        labels: the labels of the node that the machine becomes.
+        join: whether the machine joins the cluster as a node.
+        dry_run: whether to only validate the request with the provider.
     """
 
     name: MachineName
@@ -125,7 +125,7 @@ async def create_cloud_instance(call: Call) -> Response:
 
 
 async def _created(call: Call, name: str) -> CloudInstanceItem:
-    """The new machine as soon as the provider has answered. Raises Conflict with the provider's words."""
+    """Wait for the provider's response, and return the new machine. Raises Conflict with the provider's error."""
     replica = call.deps.replica
     with trio.move_on_after(CREATED_WITHIN_S):
         while (row := replica.state.cloud_machines.get(name)) is not None and row.phase is MachinePhase.PENDING:

@@ -1,4 +1,4 @@
-"""Cloud providers, and what they offer for new machines."""
+"""API routes for cloud providers, and for the instance types, SSH keys and networks that they offer."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CLOUD_PROVIDER = declare_plain_noun(
 
 
 async def _accepted(call: Call, provider: CloudProvider) -> None:
-    """Raises InvalidRequest if the provider does not accept the credentials."""
+    """Raise InvalidRequest if the provider does not accept the credentials."""
     try:
         await call.deps.cloud.check(provider)
     except CloudRefusal as error:
@@ -46,7 +46,7 @@ async def list_instance_types(call: Call) -> Response:
     """
     provider = _provider(call)
     offered = await call.deps.cloud.types(provider)
-    # Providers have no order of their own, and the next page comes from another answer.
+    # Sort, because providers return no stable order, and each page comes from a separate provider response.
     answer = await call.paginate(sorted(offered.types, key=_cheapest_first), lambda item: item)
     if not offered.price_problem:
         return answer

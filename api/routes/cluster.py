@@ -1,4 +1,4 @@
-"""The cluster's status, and the node's metrics."""
+"""API routes for the cluster's status and the responding node's metrics."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class ClusterAnswer(Struct, frozen=True, kw_only=True):
 
 
 def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
-    """Raises NotFound."""
+    """Return the cluster's status as this node sees it. Raises NotFound if the node is not in a cluster yet."""
     view = deps.cluster
     if state.cluster is None:
         raise NotFound("this node is not part of a cluster yet")

@@ -1,4 +1,4 @@
-"""Images that the cluster holds: build, list, remove their names."""
+"""API routes to build, list and untag the images in the cluster's own registry."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ _MAX_LINE_BYTES = 2 * 1024**2
 
 
 class ClusterImageItem(Struct, frozen=True, kw_only=True):
-    """An image that the cluster holds.
+    """An image in the cluster's registry.
 
     Attributes:
-        size: in bytes, compressed.
-        nodes: those that hold it. The others get it from them.
-        status: ``available``; ``unavailable`` while all of `nodes` are offline; ``lost`` if no cluster node has it,
-            as after a restore. Then build or push it again.
+        size: the compressed size in bytes.
+        nodes: the nodes that store the image. Other nodes pull it from them.
+        status: ``available``; ``unavailable`` while all of `nodes` are offline; ``lost`` if no cluster node has it, as
+            after a restore. A lost image must be built or pushed again.
         made_from: a fingerprint of the files that it was built from; "" if it was pushed.
-        older: how many earlier images of this name revisions of apps still use.
+        older: the number of earlier images with this name that app revisions still use.
     """
 
     namespace: str
@@ -120,9 +120,9 @@ async def build(call: Call) -> Stream:
     `ssh_keys` a list of private keys, all in base64. For each name in the option `contexts`, another archive follows.
     With the parameter `options_in_body`, the options are a line of JSON before all of these.
 
-    References to the secret variables of the namespace's stack get their values, in secrets, options and image names.
-    That needs the permission `apps:update`, too. The argument `HIVEMIND_BUILD_SECRETS`, if given, gets a keyed digest
-    of the secrets, so that a new value repeats the steps after its declaration.
+    References to the stack's secret variables in secrets, options and image names are replaced with their values. That
+    also requires the permission `apps:update`. If the build argument `HIVEMIND_BUILD_SECRETS` is given, it is set to a
+    keyed digest of the secrets, so that a changed secret reruns the steps after its declaration.
     """
     from api.formats.compose.build_secret_values import add_secrets_digest
 
@@ -157,11 +157,11 @@ async def build(call: Call) -> Stream:
 
 
 def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
-    """Return the request with the values of secret variables, and warnings. Raises ApiError."""
+    """Substitute the values of secret variables into the request, and return it with warnings. Raises ApiError."""
     from api.formats.compose.build_secret_values import list_build_passwords
 
     texts, namespace = list_texts(request), request.namespace
-    # Other builds must not depend on the stack's settings being readable.
+    # Builds without references must not depend on the stack's settings being readable.
     has_references = PREFIX.encode() in encode(texts)
     variables = (
         [*list_build_passwords(call, namespace), *list_secret_variables(call, namespace)] if has_references else []
@@ -182,7 +182,7 @@ async def _prepend_warnings(
 
 
 class _Warned(AsyncIterator[BuildEvent]):
-    """The events of a build, with warnings as the first lines of its log. The first event names the node."""
+    """Wraps a build's event stream, inserting warnings as log lines after the first event, which names the node."""
 
     def __init__(self, warnings: list[str], events: AsyncIterator[BuildEvent]) -> None:
         self._waiting = [BuildEvent(log=f"warning: {text}") for text in warnings]
@@ -197,7 +197,10 @@ class _Warned(AsyncIterator[BuildEvent]):
 
 
 class _Body(AsyncIterator[bytes]):
-    """The pieces after the lines with options and credentials. URLs have a limited length, and end up in logs."""
+    """A build request's body, from which the options and credentials lines are read before the archive's chunks.
+
+    These lines are in the body because URLs have a limited length and end up in logs.
+    """
 
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces = pieces
@@ -243,7 +246,7 @@ def _list_problems(options: BuildOptions) -> Iterator[str]:
             " build for several with `docker buildx`, and push the image to the cluster"
         )
     for i, entry in enumerate(options.extra_hosts):
-        # The builder writes both parts into /etc/hosts as they are.
+        # The builder writes both parts into /etc/hosts verbatim.
         name, _, address = entry.partition(":")
         try:
             host_name(name)

@@ -1,4 +1,7 @@
-"""The keys that encrypt gossip, the one that encrypts secrets, and the CA's. Changes need no restart."""
+"""API routes for the cluster's keys: the gossip encryption keys, the key that encrypts secrets, and the CA.
+
+Changing them needs no restart.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ KEY_BYTES = 32
 
 
 class KeyItem(Struct, frozen=True, kw_only=True):
-    """A key that encrypts gossip.
+    """A gossip encryption key.
 
     Attributes:
-        fingerprint: identifies the key, which is never shown.
-        unanswered: members that did not respond.
+        fingerprint: identifies the key. The key itself is never shown.
+        unanswered: the members that did not respond.
     """
 
     __schema_name__ = "api.routes.cluster_keys.KeyItem"
@@ -36,13 +39,13 @@ class KeyItem(Struct, frozen=True, kw_only=True):
 
 
 class InstallBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A key to install. `key`: 32 bytes in base64; by default a new random key."""
+    """A gossip key to install. `key` is 32 bytes in base64, and defaults to a new random key."""
 
     key: str | None = None
 
 
 class KeyAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a change of a key."""
+    """The result of a key operation."""
 
     __schema_name__ = "api.routes.cluster_keys.KeyAnswer"
 
@@ -51,7 +54,7 @@ class KeyAnswer(Struct, frozen=True, kw_only=True):
 
 
 def items_of(round_: KeyRound) -> list[KeyItem]:
-    """The keys of all members, those in use first."""
+    """Return the gossip keys that the members hold, with the keys in use first."""
     held: dict[str, list[str]] = {}
     used: dict[str, list[str]] = {}
     for member, ring in round_.rings.items():
@@ -94,14 +97,17 @@ async def list_keys(call: Call) -> Response:
 
 
 async def install_key(call: Call) -> Response:
-    """Install a gossip key (32 bytes in base64) on all members, by default a new one."""
+    """Install a gossip key on all members.
+
+    The key is 32 bytes in base64. By default, a new key is generated.
+    """
     body = await call.decode_body(InstallBody) if await call.has_body() else InstallBody()
     fingerprint = await call.deps.gossip_keys.install(_key_of(body))
     return _done(call, fingerprint, "Key installed at every member", status=201)
 
 
 async def use_key(call: Call) -> Response:
-    """Encrypt gossip with an installed key."""
+    """Make all members encrypt gossip with an installed key."""
     fingerprint = call.path["fingerprint"]
     await call.deps.gossip_keys.use(fingerprint)
     return _done(call, fingerprint, "Key used by every member")

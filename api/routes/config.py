@@ -1,4 +1,4 @@
-"""Settings of the whole cluster: list, get, set, unset."""
+"""API routes to list, get, set and unset cluster-wide settings."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from runtime.outgoing_tls import check_private_cas
 
 
 class SettingItem(Struct, frozen=True):
-    """A setting of the cluster.
+    """A cluster setting.
 
     Attributes:
         value: the current value.
-        expected: the values that are allowed.
-        set_at: null if the setting has its default.
+        expected: a description of the allowed values.
+        set_at: when the setting was set; null if it has its default.
     """
 
     key: str
@@ -79,7 +79,7 @@ async def set_setting(call: Call) -> Response:
         if kind.key == TRUSTED_CA and value:
             check_private_cas(str(value))
     except ValueError as error:
-        # Before it is proposed: a URL with a login must not enter the log of the cluster.
+        # Validate before proposing, since a URL with credentials must not enter the Raft log.
         raise InvalidRequest(str(error)) from None
     _require_level(call, kind.key)
     await call.propose(SetSetting(kind.key, body.value))
@@ -95,9 +95,10 @@ async def unset_setting(call: Call) -> Response:
 
 
 def _require_level(call: Call, key: str) -> None:
-    """Refuse a setting that some nodes do not know yet, with the reason.
+    """Refuse a setting that needs a higher feature level than the cluster has, with a message that says so.
 
-    The state machine answers that there is no such setting, because older versions must give the same answer.
+    The state machine would only say that there is no such setting, because it must respond exactly as older versions
+    do.
     """
     kind = kinds().get(key)
     if kind is not None and kind.level > call.state.feature_level:

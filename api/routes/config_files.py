@@ -1,4 +1,4 @@
-"""Config files: list, create, get, update, delete, and their versions."""
+"""API routes to list, create, get, update and delete config files, and to read their versions."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ from consensus.store.state import State
 
 
 class ConfigFileBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A new config file.
+    """A request to create a config file.
 
     Attributes:
-        content: up to 500 KiB.
-        encoding: `base64` for contents that are not text.
-        allow_empty: whether `content` may be empty, which otherwise counts as a mistake.
+        content: the file's contents, up to 500 KiB.
+        encoding: `base64` for binary contents.
+        allow_empty: whether `content` may be empty. Otherwise, empty contents are rejected as a mistake.
     """
 
     name: Reference
@@ -54,13 +54,14 @@ class ConfigFileBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class ConfigFileChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A change of a config file. Fields that are left out stay as they are.
+    """A change to a config file. Omitted fields are left unchanged.
 
     Attributes:
         content: the contents of the next version.
-        approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
-        encoding: `base64` for contents that are not text.
-        allow_empty: whether `content` may be empty, which otherwise counts as a mistake.
+        approve: the number of a stored version that deploys with privileged node access may reuse, regardless of who
+            wrote it. Only admins may set this.
+        encoding: `base64` for binary contents.
+        allow_empty: whether `content` may be empty. Otherwise, empty contents are rejected as a mistake.
     """
 
     content: str | None = None
@@ -97,7 +98,7 @@ CONFIG_FILE = Noun(
 
 
 def content_of(state: State, row: ConfigFile, version: int | None) -> ContentAnswer:
-    """The contents of a version, by default the newest one. Raises NotFound."""
+    """Return the contents of a config file's version, by default the newest. Raises NotFound."""
     version = row.version if version is None else version
     stored = state.config_versions.get(version_id(row.name, version))
     if stored is None:
@@ -136,9 +137,10 @@ async def create(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Update the description of a config file, or its contents, which creates a new version.
+    """Update a config file's description or contents.
 
-    Apps and jobs that do not pin a version get the new one. Identical contents change nothing.
+    New contents create a new version, which is rolled out to the apps and jobs that do not pin a version. Identical
+    contents change nothing.
     """
     key = call.path["config_file_name"]
     body = await call.decode_body(ConfigFileChange, answer=ConfigFileDetail)
@@ -146,7 +148,7 @@ async def update(call: Call) -> Response:
     if body.content is not None:
         content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
         admit_content(call.state, "config_files", key, "content", content)
-    # The state after an atomic batch also has the versions that its later operations add.
+    # Predict the version in a batch, since the state after an atomic batch also includes its later operations.
     version = _predict_version(call, key, content) if call.is_batched else None
     await call.propose(
         UpdateConfigFile(
@@ -164,7 +166,7 @@ async def update(call: Call) -> Response:
 
 
 def _predict_version(call: Call, key: str, content: bytes | None) -> int | None:
-    """Return the newest version after an update to `content`; None if the file is missing."""
+    """Return the version that a config file will have after an update to `content`, or None if it does not exist."""
     call.depend_on("config_files", key)
     if (row := call.state.config_files.get(key)) is None:
         return None

@@ -1,4 +1,4 @@
-"""Copies files into and out of containers on any node."""
+"""API routes that copy files into and out of containers on any node."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ async def write(call: Call) -> Response:
 
 
 def _find(call: Call) -> Task:
-    """Raises ApiError."""
+    """Return the container that the path names, after checking that the client may enter it. Raises ApiError."""
     task = find_placed(call)
     authorise_entry(call.state, call.author, task, f"container {task.id}")
     return task
 
 
 def _path(call: Call) -> str:
-    """Raises InvalidRequest."""
+    """Return the `path` parameter as an absolute path. Raises InvalidRequest if it is missing or invalid."""
     path = call.query.text("path")
     if not path or "\0" in path:
         raise InvalidRequest("parameter 'path': expected a path in the container, such as /data")

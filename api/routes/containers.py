@@ -1,4 +1,4 @@
-"""Containers on all nodes: their details, logs and resource usage."""
+"""API routes for containers on all nodes: their details, logs and resource usage."""
 
 from __future__ import annotations
 
@@ -89,12 +89,12 @@ class StatsAnswer(Struct, frozen=True, kw_only=True):
 
 
 def find(call: Call) -> Task:
-    """The task that the path names. Raises NotFound."""
+    """Return the task (container) that the request's path names. Raises NotFound."""
     return call.require_row(call.state.tasks, "container_id", "container")
 
 
 def find_placed(call: Call) -> Task:
-    """As `find`, but raises NotFound also if the task is not placed on a node yet."""
+    """Like `find`, but also raise NotFound if the task is not placed on a node."""
     task = find(call)
     if task.node_id is None and task.has_completed:
         raise NotFound(f"container {task.id!r} has completed on a node that was removed since")
@@ -128,7 +128,7 @@ async def list_containers(call: Call) -> Response:
     """List the containers."""
     context, items = call.read_context, call.services.items
     state = context.state
-    # Otherwise the items of deleted tasks would stay until the cache is full.
+    # Otherwise the items of deleted tasks would stay cached until the cache is full.
     items.trim(2 * len(state.tasks))
 
     def item(key: str) -> ContainerItem:
@@ -153,7 +153,7 @@ async def get_container(call: Call) -> Response:
 
 
 async def _last_check_s(call: Call, task: Task) -> float | None:
-    """The time of the last health check. None also if the node does not answer within `LAST_CHECK_WAIT_S`."""
+    """Return the time of the last health check, or None if the node does not report it within `LAST_CHECK_WAIT_S`."""
     if task.node_id is None or task.status.state is not TaskState.RUNNING:
         return None
     with trio.move_on_after(LAST_CHECK_WAIT_S):
@@ -165,7 +165,7 @@ async def _last_check_s(call: Call, task: Task) -> float | None:
 
 
 def log_query(call: Call) -> LogQuery:
-    """The log query in the request's parameters. Raises InvalidRequest."""
+    """Parse the request's parameters into a log query. Raises InvalidRequest."""
     query = call.query
     selection = LogQuery(
         tail=query.integer("tail"),
@@ -179,12 +179,12 @@ def log_query(call: Call) -> LogQuery:
     cursor = _read_cursor(call)
     if cursor is None or cursor.resumes_at_s is None:
         return selection
-    # Engines round times, so the cursor gets a little more than it needs.
+    # Container engines round timestamps, so start slightly before the cursor.
     return replace(selection, tail=None, since_s=max(selection.since_s or 0.0, cursor.resumes_at_s - 1.0) or None)
 
 
 def _read_cursor(call: Call) -> LogCursor | None:
-    """The cursor of a client that can resume a followed log. Raises InvalidRequest."""
+    """Return the cursor of a client that can resume a followed log, or None. Raises InvalidRequest."""
     header = call.headers.get(HEADER)
     if header is None or _log_form(call) is not FRAMES or not call.query.boolean("follow"):
         return None
@@ -203,7 +203,7 @@ def _search(call: Call) -> LogSearch | None:
 
 
 def _log_form(call: Call) -> LogForm | None:
-    """The streaming format that the Accept header requests, or None."""
+    """Return the streaming format that the Accept header requests, or None."""
     accepted = call.headers.get("accept", "")
     return FRAMES if MULTIPLEXED in accepted else EVENTS if "text/event-stream" in accepted else None
 
@@ -227,7 +227,7 @@ def log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list
 async def collected(
     lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
 ) -> tuple[list[LogLine], int]:
-    """The newest lines, up to `MAX_LOG_BYTES`, and the number of older lines that were left out."""
+    """Collect the newest log lines, up to `MAX_LOG_BYTES`, and also return the number of older lines dropped."""
     kept: deque[LogLine] = deque()
     size, left_out = 0, 0
     async with lines as iterator:
@@ -252,7 +252,7 @@ def _written(call: Call, lines: list[LogLine], left_out: int) -> Response | Raw:
 
 
 async def _find_written(call: Call) -> Task:
-    """As `find_placed`, but also finds removed containers, of which a node still has the log."""
+    """Like `find_placed`, but also find removed containers whose log a node still has."""
     container_id = call.path["container_id"]
     if container_id not in call.state.tasks:
         for key in call.state.find(lookups.DEPLOYMENTS_BY_FAILED_REPLICA, container_id):
@@ -306,7 +306,7 @@ async def get_app_logs(call: Call) -> Response | Raw | Stream:
         apps, stopping = [(namespace, short(name))], call.state.list_app_tasks(name)
         former, notices = await former_containers.find_by_apps(call, apps)
         if stopping and not call.state.list_app_tasks(name):
-            # Its last containers were removed while the nodes answered.
+            # The app's last containers were removed while the nodes were being queried.
             former, notices = await former_containers.find_by_apps(call, apps)
         if former or call.state.list_app_tasks(name):
             return await _answer_merged(call, make_app_source(name), log_query(call), former, notices)
@@ -316,10 +316,10 @@ async def get_app_logs(call: Call) -> Response | Raw | Stream:
 async def answer_logs(
     call: Call, source: LogSource, spec: WorkloadSpec | None = None, *, apps: Iterable[tuple[str, str]] = ()
 ) -> Response | Raw | Stream:
-    """The logs of all containers of `source` that the query selects. Raises InvalidRequest.
+    """Respond with the logs of all containers of `source` that the query selects. Raises InvalidRequest.
 
-    `spec` has the names of the containers that the query may choose; without it, the main ones are read. `apps`: the
-    namespaces and bare names of the apps whose removed containers the query may add.
+    `spec` supplies the container names that the query may choose from. Without it, the main containers are read. `apps`
+    lists the (namespace, name) of each app whose removed containers the query may include.
     """
     query = log_query(call)
     if spec is not None:

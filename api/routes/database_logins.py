@@ -1,4 +1,4 @@
-"""How to connect to a stack's added database, and its URL."""
+"""API routes for the connection details and the URL of a database added with `hivemind database add`."""
 
 from __future__ import annotations
 
@@ -25,15 +25,16 @@ from consensus.rights.access import Access
 
 
 class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):
-    """How to connect to an added database. It has no password.
+    """The connection details of an added database, without its password.
 
     Attributes:
-        url: for the stack's services, with ``***`` as the password.
-        password_secret: the secret with the password.
-        applies_password: whether the server takes each new value of that secret.
-        outdated_apps: the apps that still have an older value.
-        stuck_apps: those of them that the cluster does not update, because that has failed or they name a version.
-        commands: for a POSIX shell on the user's machine.
+        url: the URL that the stack's services use, with ``***`` as the password.
+        password_secret: the name of the secret that holds the password.
+        applies_password: whether the server automatically adopts each new value of that secret.
+        outdated_apps: the apps that still have an older password.
+        stuck_apps: the outdated apps that the cluster will not update, because the update has failed or they pin a
+            version.
+        commands: commands to run in a POSIX shell on the user's machine.
     """
 
     name: str
@@ -48,7 +49,10 @@ class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUrlAnswer(Struct, frozen=True, kw_only=True):
-    """The URL of an added database, with its password. `local_url` is for the `port-forward` command of its login."""
+    """The URL of an added database, including its password.
+
+    `local_url` is the URL to use while the `port-forward` command from the connection details runs.
+    """
 
     url: str
     local_url: str
@@ -56,7 +60,7 @@ class DatabaseUrlAnswer(Struct, frozen=True, kw_only=True):
 
 
 def _find(call: Call) -> tuple[App, Engine, Secret]:
-    """Return the server, its engine and the secret with its password. Raises NotFound."""
+    """Return the database's app, its engine and the secret that holds its password. Raises NotFound."""
     app = call.require_row(call.state.apps, "app_name", "app")
     name, volume = short(app.name), call.state.volumes.get(find_added_volume(app.spec) or "")
     engine = next((each for each in LOGINS if volume is not None and volume.labels.get(ENGINE_LABEL) == each), None)
@@ -66,7 +70,10 @@ def _find(call: Call) -> tuple[App, Engine, Secret]:
 
 
 async def get_database_login(call: Call) -> Response:
-    """Get the commands that connect a local client to an added database, and import a dump."""
+    """Get the connection details of an added database.
+
+    They include the commands that connect a local client and import a dump.
+    """
     app, engine, secret = _find(call)
     name, stack, outdated = short(app.name), app.spec.namespace, list_outdated_apps(call.state, secret)
     answer = DatabaseLoginAnswer(
@@ -84,10 +91,14 @@ async def get_database_login(call: Call) -> Response:
 
 
 async def get_database_url(call: Call) -> Response:
-    """Reveal the URL of an added database, with the password of its server. The audit log records the request."""
+    """Reveal the URL of an added database, including its password.
+
+    The request is recorded in the audit log.
+    """
     app, engine, secret = _find(call)
     state, name, login = call.state, short(app.name), LOGINS[engine]
-    # Whoever may run a command in the server's container can read the password there.
+    # Require the same permissions as for exec, since a command in the server's container could read the password
+    # anyway.
     authorise_power(state, call.author, app.spec, f"database {name}")
     for task in list_replicas(state, app):
         authorise_entry(state, call.author, task, f"database {name}")

@@ -1,4 +1,4 @@
-"""Databases: their protection, their restore to a point in time, and their major upgrades."""
+"""API routes for managed databases: data protection status, point-in-time recovery, and major upgrades."""
 
 from __future__ import annotations
 
@@ -54,19 +54,20 @@ _INHERITED = (
     *("namespace", "resolve_image", "pull_policy", "entrypoint", "command", "args", "secrets", "configs"),
     *("user", "group_add", "fs_group", "read_only", "scratch", "shm_size", "ulimits", "stop_signal", "tolerations"),
 )
-"""The fields that the app of a restored database has from the live one."""
+"""The fields that a restored database's app inherits from the live app."""
 
 
 class RestoreRangeView(Struct, frozen=True, kw_only=True):
-    """Times to which a database can be restored, each second from `first` to `last`.
+    """A time range for point-in-time recovery. The database can be restored to any second from `first` to `last`.
 
     Attributes:
-        is_present: whether they belong to the data that the database has now. Others are from before a restore or an
-            upgrade, or from another cluster.
-        history: the id of one continuous history of the data. Each restore, upgrade and new database starts a new one.
-        is_latest: whether a restore to ``latest`` takes this range. None has it if the history must be named.
-        cluster_id, node_id: where the server ran at the history's last base backup; null if that is not known.
-        size_bytes: of its databases at that time.
+        is_present: whether the range belongs to the database's current data. Other ranges are from before a restore or
+            an upgrade, or from another cluster.
+        history: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new one.
+        is_latest: whether a restore to ``latest`` uses this range. It is false for all ranges if the history must be
+            named explicitly.
+        cluster_id, node_id: where the server ran at the history's last base backup; null if unknown.
+        size_bytes: the size of the server's databases at that time.
     """
 
     schedule: str
@@ -81,10 +82,11 @@ class RestoreRangeView(Struct, frozen=True, kw_only=True):
 
 
 class RestoreRangesAnswer(Struct, frozen=True, kw_only=True):
-    """What the archives of a database can restore, oldest first.
+    """The time ranges that a database's WAL archives can restore, oldest first.
 
     Attributes:
-        problems: why the targets of some schedules could not be read, and which times a passphrase does not open.
+        problems: why some schedules' targets could not be read, and which times cannot be decrypted with the
+            passphrase.
     """
 
     name: str
@@ -94,17 +96,18 @@ class RestoreRangesAnswer(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The time to which a database goes back.
+    """A request for point-in-time recovery of a database.
 
     Attributes:
-        to: as in RFC 3339, by default in UTC. The result has the transactions that were committed by then.
-            ``latest`` is the end of the archive.
-        history: a range's `history`; by default the one with the newest real data, not a new, empty database's.
-        node: gets the data if the database's node is lost; by default any.
-        replace: whether the live database gets that data. By default a new app and a new volume get it.
-        new_name: of these two; by default the database's with ``-restored``.
-        schedule: the backup schedule whose target is read; by default any that has the time.
-        dry_run: only check that the time can be restored.
+        to: an RFC 3339 time, in UTC by default. The result contains the transactions committed by then. ``latest``
+            means the end of the archive.
+        history: the `history` of a range. Defaults to the one with the newest real data, as opposed to that of a new,
+            empty database.
+        node: the node that receives the data if the database's node is lost. Defaults to any node.
+        replace: whether to replace the live database's data. By default, the data goes to a new app and a new volume.
+        new_name: the name of that new app and volume. Defaults to the database's name with ``-restored`` appended.
+        schedule: the backup schedule whose target is read. Defaults to any schedule that covers the time.
+        dry_run: whether to only check that the time can be restored.
     """
 
     to: Annotated[str, Meta(min_length=1, max_length=64)]
@@ -117,12 +120,12 @@ class DatabaseRestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
-    """A restored database.
+    """The result of a database restore.
 
     Attributes:
-        name: the app that has the data, in `volume`.
+        name: the app that has the restored data, which is in `volume`.
         backup: the base backup on which the WAL was replayed.
-        warnings: about damaged backups that were passed over, and about other data that may have been meant.
+        warnings: warnings about damaged backups that were skipped, and about other data that the user may have meant.
     """
 
     name: str
@@ -137,10 +140,10 @@ class DatabaseRestoreAnswer(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUpgradeBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The major version to which a database is converted.
+    """A request to upgrade a database to the major version of `image`.
 
     Attributes:
-        check: only rehearse the upgrade on a snapshot, and list what it drops. The app keeps running.
+        check: whether to only do a dry run on a snapshot, and list what the upgrade would drop. The app keeps running.
     """
 
     image: Annotated[str, Meta(min_length=1, max_length=512)]
@@ -148,7 +151,7 @@ class DatabaseUpgradeBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DatabaseUpgradeAnswer(Struct, frozen=True, kw_only=True):
-    """An upgrade that has started. `upgrade` of the database shows its progress and its result."""
+    """An upgrade that has started. The database's `upgrade` field shows its progress and result."""
 
     name: str
     namespace: str
@@ -169,7 +172,7 @@ DATABASE = Noun(
 
 
 def _find_database(call: Call) -> tuple[Database, DataFacts]:
-    """Raises NotFound, Conflict."""
+    """Return the managed database that the path names, and the facts about its data. Raises NotFound, Conflict."""
     app = call.require_row(call.state.apps, "app_name", "app")
     database = call.state.databases.get(app.name)
     if database is None or app.spec.database is None:
@@ -180,7 +183,7 @@ def _find_database(call: Call) -> tuple[Database, DataFacts]:
 
 
 def _choose_reader(call: Call, database: Database, data: DataFacts, requested: str | None = None) -> str:
-    """Return the node that reads the archives. Raises Conflict if there are none."""
+    """Choose the node that reads the WAL archives. Raises Conflict if the database has no archive."""
     if not list_readable_archives(call.state, data):
         raise Conflict(
             f"database {short(database.app)!r} has no archive, because volume {short(data.volume)!r} has no backup"
@@ -218,7 +221,8 @@ async def restore_database(call: Call) -> Response:
     """Restore a database to a point in time, from a base backup and the archived WAL.
 
     By default the result is a new app without a network, in which `exec` can read the data. With `replace`, the live
-    database restarts with it, and its current data is kept for an undo. The request returns when the data is ready.
+    database restarts with the restored data, and its current data is kept for an undo. The request returns when the
+    data is ready.
     """
     body = await call.decode_body(DatabaseRestoreBody)
     database, data = _find_database(call)
@@ -242,7 +246,7 @@ async def restore_database(call: Call) -> Response:
 
 
 async def _await_server(call: Call, app: str) -> None:
-    """After a restore of its stack, a database's volume is unknown until its server has started."""
+    """Wait until the database's server has started. After a stack restore, its volume is unknown until then."""
     replica = call.deps.replica
     with trio.move_on_after(_SERVER_START_S):
         while (row := replica.state.databases.get(app)) is not None and row.data is None:
@@ -305,7 +309,7 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
 
 
 def _warn_of_later_backups(call: Call, data: DataFacts, restored: Restored) -> list[str]:
-    """An archive that has been failing ends before the dumps and the backups that have gone on."""
+    """Warn about backups that are newer than the end of the WAL archive, as happens if archiving has been failing."""
     base = parse_name(restored.backup)
     line = None if base is None else base.line
     return [
@@ -329,7 +333,7 @@ def _read_time(call: Call, text: str) -> float:
 
 
 async def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
-    """Check before the long work that the new app and volume can be made, and return the volume's key."""
+    """Check that the new app and volume can be created, before the slow restore, and return the volume's key."""
     state, namespace = call.state, spec.namespace
     for permission in ("apps:create", "volumes:create"):
         call.identity.authorise_in(Need(Access.OPERATE, permission), namespace)
@@ -347,7 +351,10 @@ async def _prepare_beside(call: Call, spec: AppSpec, name: str) -> str:
 
 
 def _make_beside(call: Call, live: AppSpec, name: str, directory: str) -> AppSpec:
-    """Return the app for a restored database. With a network it would run the live one's jobs and subscriptions."""
+    """Return the spec of the separate app for a restored database.
+
+    It has no network, because it would otherwise run the live database's jobs and subscriptions.
+    """
     spec = as_written(call.state, live)
     data = VolumeMount(name=name, mount_path=_RESTORED_PATH, no_copy=True)
     return AppSpec(
@@ -373,7 +380,7 @@ def _describe_plan(call: Call, name: str, data: DataFacts, restored: Restored, w
 
 
 def _describe_kept(call: Call, data: DataFacts, subject: str) -> str:
-    """Return a further sentence about the data that a restore replaces; "" if the volume has none."""
+    """Return an extra sentence about what happens to the replaced data, or "" if the volume has none."""
     volume = call.state.volumes[data.volume]
     live = find_live_copy(call.state, volume.name, volume.node_id)
     if live is None or live.status != "present":
@@ -400,7 +407,7 @@ async def _replace_data(
 
 
 async def upgrade_database(call: Call) -> Response:
-    """Start the upgrade of a database to a later major version and image. The request returns immediately.
+    """Start a major version upgrade of a database. The request returns immediately.
 
     After a check, the app is stopped while its data is converted. If the new version does not start, the upgrade is
     rolled back. Otherwise the previous data is kept for an undo.

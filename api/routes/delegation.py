@@ -1,7 +1,7 @@
-"""The limits of what a client may hand out: no rights that it lacks, and none for longer than its API key lasts.
+"""Prevents privilege escalation: a client may grant only permissions that it has, and not beyond its key's expiry.
 
-Every handler that creates or changes credentials, or who has which rights, calls one of these functions.
-tests/api/test_delegation.py fails for a route that proposes such a command without a case there.
+Every handler that creates or changes credentials, or changes who has which permissions, calls one of these functions.
+tests/api/test_delegation.py fails if a route proposes such a command but has no test case there.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from consensus.rights.grants import Grant
 
 
 def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits: Grant) -> Need | None:
-    """Return the first of `needs` that `grant` allows, within `limits`, in a namespace in which `identity` lacks it."""
+    """Return the first of `needs` that `grant` allows, within `limits`, in a namespace where `identity` lacks it."""
     for need in needs:
         reach = grant.reach(need)
         for limit in limits:
@@ -28,9 +28,9 @@ def find_excess(needs: Iterable[Need], identity: Identity, grant: Grant, *limits
 
 
 def require_rights(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
-    """Raise PermissionDenied unless the client has all that `grant` allows within `limits`.
+    """Raise PermissionDenied unless the client has every permission that `grant` allows within `limits`.
 
-    `what` names the holder of the grant in the message: ``role admin``.
+    `what` names the grant's holder for the message, such as ``role admin``.
     """
     excess = find_excess(call.services.table.needs, call.identity, grant, *limits)
     if excess is not None:
@@ -39,7 +39,10 @@ def require_rights(call: Call, grant: Grant, *limits: Grant, what: str) -> None:
 
 
 def require_lasting(call: Call, what: str) -> None:
-    """Raise PermissionDenied if the client's API key expires. `what` names the access without end: ``a user``."""
+    """Raise PermissionDenied if the client's API key expires, and so may not create permanent access.
+
+    `what` names that access for the message, such as ``a user``.
+    """
     end_s = call.identity.key_expires_at_s
     if end_s is not None:
         raise PermissionDenied(
@@ -49,14 +52,14 @@ def require_lasting(call: Call, what: str) -> None:
 
 
 def authorise_grant(call: Call, grant: Grant, *, what: str) -> None:
-    """Check that the client may give somebody `grant` without an end. Raises PermissionDenied."""
+    """Check that the client may give `grant` to somebody permanently. Raises PermissionDenied."""
     require_rights(call, grant, what=what)
     require_lasting(call, what)
 
 
 def limit_expiry(call: Call, wanted_s: float | None) -> float | None:
-    """Return the end of a new key or join token: `wanted_s`, or the end of the client's API key if that is earlier.
+    """Return the expiry for a new key or join token: `wanted_s`, capped at the expiry of the client's API key.
 
-    Times are Unix time, and None is never.
+    Times are Unix time, and None means never.
     """
     return min((end_s for end_s in (wanted_s, call.identity.key_expires_at_s) if end_s is not None), default=None)

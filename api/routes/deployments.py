@@ -1,4 +1,4 @@
-"""Deployments, which change apps; also ``PUT /apps/{app_name}``, and the history of an app."""
+"""API routes for deployments, which roll out changes to apps, and for app updates, history and rollbacks."""
 
 from __future__ import annotations
 
@@ -54,14 +54,14 @@ from consensus.rights.access import SEE_ENV, Access
 
 
 class DeploymentBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A change of an app. Fields that are left out stay as the app has them.
+    """A change to an app. Omitted fields keep the app's current values.
 
-    An app keeps the newest 20 deployments that were not executed yet. Older ones are abandoned.
+    An app keeps its newest 20 deployments that have not been executed yet. Older ones are abandoned.
 
     Attributes:
-        resolve_image: whether to resolve `image` to its current digest in the registry; by default as for the app.
-        environment: merged into the variables of the app.
-        labels: merged into the labels of the app.
+        resolve_image: whether to resolve `image` to its current digest in the registry. Defaults to the app's setting.
+        environment: variables to merge into the app's environment.
+        labels: labels to merge into the app's labels.
     """
 
     app_name: str
@@ -84,23 +84,23 @@ class DeploymentBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class PromoteBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The promotion of a deployment. `variant`: the winner of an A/B test."""
+    """A request to promote a deployment. `variant` names the winner of an A/B test."""
 
     variant: str | None = None
 
 
 class RevertBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A rollback of an app. `to`: the number of a revision in its history; by default the previous one."""
+    """A request to roll back an app. `to` is a revision number from its history, and defaults to the previous one."""
 
     to: Annotated[int, Meta(ge=1)] | None = None
     strategy: Strategy | None = None
 
 
 class DeploymentAnswer(Struct, frozen=True, omit_defaults=True):
-    """The result of the creation of a deployment.
+    """The result of creating a deployment.
 
     Attributes:
-        warnings: what the deployment cannot do as requested.
+        warnings: anything that the deployment cannot do as requested.
     """
 
     id: str
@@ -110,10 +110,10 @@ class DeploymentAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 class UpdateAnswer(Struct, frozen=True, omit_defaults=True):
-    """The deployment that performs an update.
+    """The result of starting an app update, with the ID of the deployment that performs it.
 
     Attributes:
-        warnings: what the update cannot do as requested.
+        warnings: anything that the update cannot do as requested.
     """
 
     name: str
@@ -193,26 +193,33 @@ async def execute(call: Call) -> Response:
 
 
 async def rollback(call: Call) -> Response:
-    """Roll a deployment back."""
+    """Roll back a deployment."""
     return await _act(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
 
 
 async def dismiss(call: Call) -> Response:
-    """Dismiss the failure of a deployment, which resolves the alert `rollout-failed`. The app is unchanged."""
+    """Dismiss the failure of a deployment.
+
+    This resolves the alert `rollout-failed`. The app is unchanged.
+    """
     return await _act(call, DismissDeployment(_deployment(call).id), "Deployment dismissed")
 
 
 async def promote(call: Call) -> Response:
-    """Continue a deployment that waits for promotion. An A/B test needs the name of the winning `variant`."""
+    """Promote a deployment that is waiting for promotion.
+
+    An A/B test requires the name of the winning `variant`.
+    """
     body = await call.decode_body(PromoteBody) if await call.has_body() else PromoteBody()
     return await _act(call, PromoteDeployment(call.path["id"], body.variant), "Deployment promoted")
 
 
 async def update_app(call: Call) -> Response:
-    """Replace the spec of an app. Its `update_strategy` rolls the change out.
+    """Replace an app's spec. The change is rolled out according to its `update_strategy`.
 
-    Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest stays in a
-    catalogue app, if only routes of a stack's service change, and if the new digest was rolled back; see `pull`.
+    Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest is kept in
+    three cases: the app comes from the catalogue, only the routes of a stack's service change, or the new digest was
+    rolled back before. See `pull` to override this.
     """
     name = call.path["app_name"]
     app = call.state.apps.get(name)
@@ -233,7 +240,7 @@ async def history(call: Call) -> Response:
 
 
 async def revert(call: Call) -> Response:
-    """Roll an app back to a revision of its history, by default to the previous one."""
+    """Roll back an app to a revision in its history, by default the previous one."""
     app = _app(call)
     call.depend_on("apps", app.name)
     body = await call.decode_body(RevertBody) if await call.has_body() else RevertBody()
@@ -249,10 +256,10 @@ async def revert(call: Call) -> Response:
         known = ", ".join(str(entry.number) for entry in app.history)
         raise NotFound(f"app {app.name!r} has no revision {number}; there are: {known}")
     stored = call.state.specs[app.name, entry.revision]
-    # It brings back the secrets and configs of that revision, too.
+    # This also restores the secret and config versions of that revision.
     spec = as_written(call.state, replace(stored, replicas=app.spec.replicas), pins=True)
     if body.strategy is not None:
-        # Its hooks may run other images, with the settings of either revision.
+        # The strategy's hooks may run other images, with the settings of either revision.
         authorise_data_access(call, app.spec)
         authorise_data_access(call, stored)
     strategy = body.strategy or _way_back(app, entry)
@@ -267,7 +274,7 @@ async def revert(call: Call) -> Response:
 
 
 def _way_back(app: App, entry: Revision) -> Strategy:
-    """The strategy for a rollback to `entry`: the app's own, or blue-green if replicas of it still stand by."""
+    """Return the strategy for a rollback to `entry`: the app's own, or blue-green if its replicas are on standby."""
     own = app.spec.update_strategy or RollingUpdate()
     if app.standby is None or app.standby.revision != entry.revision or isinstance(own, BlueGreen):
         return own

@@ -1,4 +1,4 @@
-"""The OpenAPI document, and the reference page that is made from it."""
+"""API routes that serve the OpenAPI document, and the HTML reference page generated from it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.rights.access import Access
 
 
 def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
-    """Return the routes of the document, which describes `sockets` beside the route table."""
+    """Return the routes that serve the API documentation, which covers the route table and `sockets`."""
 
     @lru_cache(maxsize=4)
     def _document(table: RouteTable[Any], version: str) -> dict[str, Any]:

@@ -1,4 +1,7 @@
-"""Domains: list, get, and their pages. They have no table, because they follow from the routes of apps."""
+"""API routes to list and get domains, and to set their maintenance pages.
+
+Domains have no table of their own, because they are derived from the routes of apps.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,10 @@ DOMAIN = Noun(
 
 
 async def list_domains(call: Call) -> Response:
-    """List the domains of the apps that you can view. With `namespace`, other apps of these domains are omitted."""
+    """List the domains of the apps that you can view.
+
+    With `namespace`, apps in other namespaces that share these domains are omitted.
+    """
     context, namespace = call.read_context, call.query.text(NAMESPACE.name)
     state = context.state
 
@@ -70,11 +76,11 @@ async def get_domain(call: Call) -> Response:
 
 
 class PageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What to change. Null leaves a field as it is.
+    """A change to a domain's maintenance mode or page. A null field is left unchanged.
 
     Attributes:
-        maintenance: whether all requests get the page with the status 503, although replicas may run.
-        page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+        maintenance: whether all requests get the page with status 503, even if replicas are running.
+        page: the HTML that visitors get while no replica responds, and during maintenance; "" for the built-in page.
     """
 
     maintenance: bool | None = None
@@ -82,7 +88,10 @@ class PageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 async def update_domain(call: Call) -> Response:
-    """Turn a domain's maintenance mode on or off, or set its page, for all of its apps that you can view."""
+    """Set a domain's maintenance mode or its maintenance page.
+
+    The change applies to all of the domain's apps that you can view.
+    """
     domain, body = ascii_domain(call.path["domain"]), await call.decode_body(PageBody)
     routed = call.read_context.domains.get(domain, ())
     apps = {app.name: app for app, _ in routed}

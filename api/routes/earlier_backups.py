@@ -1,4 +1,4 @@
-"""Tells users that a schedule's target has backups which the schedule did not make, as after the loss of a cluster."""
+"""Warns if a backup schedule's target holds backups that the schedule did not make, as after losing a cluster."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ LISTING_S = 5.0
 async def warn_of_earlier_backups(
     call: Call, schedule: BackupSchedule, *, unless_like: BackupName | None = None
 ) -> str:
-    """Return a warning with the command that restores the last of such backups; "" if there are none.
+    """Return a warning with the command that restores the latest such backup, or "" if there are none.
 
-    With `unless_like`, only backups of other data than that backup's count.
+    With `unless_like`, only backups of a different data lineage than that backup's count.
     """
     state, spec = call.deps.replica.state, schedule.spec
     volume, stored, failure = state.volumes[spec.volume], None, f"no response within {LISTING_S:g} s"

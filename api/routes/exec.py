@@ -1,4 +1,4 @@
-"""Runs commands in containers, and connects to their ports, over a WebSocket."""
+"""WebSocket routes that run commands in containers, and forward connections to their ports."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from runtime.container_access import ExecStream, GatewayError
 from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARK, SCRIPT
 
 _SETTINGS_SINCE = 3
-"""The feature level from which on all nodes honour the settings of a command."""
+"""The feature level from which all nodes support a command's user, working directory and environment."""
 
 
 async def exec_in_container(call: SocketCall) -> None:
-    """Run a command in a container. A binary message starts with its channel: 0 stdin, 1 stdout, 2 stderr."""
+    """Run a command in a container. Each binary message starts with its channel: 0 stdin, 1 stdout, 2 stderr."""
     query, deps, task = call.query, call.services.deps, _find(call)
     command, tty = exec_socket.parse_command(query.text("command")), query.boolean("tty")
     container = choose_container(deps.replica.state.resolve_spec(task), query.text("container"))
@@ -45,13 +45,13 @@ async def exec_in_container(call: SocketCall) -> None:
         try:
             await _relay(call, stream)
         finally:
-            # After any other end of the connection, the command goes on, as with docker exec.
+            # If the connection ends for any other reason, the command keeps running, as with docker exec.
             if mark and call.identity.is_revoked(deps.replica.state):
                 await _kill(call, task, container, user, mark)
 
 
 async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: str) -> None:
-    """End all processes of a command whose user has lost access. The client may be gone already."""
+    """Kill all processes of a command whose user has lost access. The client may already have disconnected."""
     command = ["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]
     problem = f"timed out after {KILL_TIMEOUT_S:g} s"
     with trio.move_on_after(KILL_TIMEOUT_S, shield=True):
@@ -69,7 +69,7 @@ async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: s
 
 
 def _env(text: str | None) -> dict[str, str]:
-    """Raises InvalidRequest."""
+    """Parse the `env` parameter, a JSON object of strings. Raises InvalidRequest."""
     try:
         return {} if text is None else msgspec.json.decode(text, type=dict[str, str])
     except msgspec.MsgspecError as error:
@@ -89,7 +89,7 @@ async def forward_port(call: SocketCall) -> None:
 
 
 def _find(call: SocketCall) -> Task:
-    """Raises NotFound, PermissionDenied."""
+    """Return the container that the path names, if the client may enter it. Raises NotFound, PermissionDenied."""
     container_id = call.path["container_id"]
     task = call.services.deps.replica.state.tasks.get(container_id)
     if task is None:
@@ -99,7 +99,7 @@ def _find(call: SocketCall) -> Task:
 
 
 def _note(call: SocketCall, task: Task, action: str, message: str) -> None:
-    """Writes to the audit log."""
+    """Record an exec or port-forward action in the audit log."""
     call.services.journal.note_request(
         call.identity,
         address=call.address,

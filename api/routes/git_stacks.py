@@ -1,4 +1,7 @@
-"""Stacks that follow a git repository: follow, detach, roll back. The pipeline of the stack's name does the work."""
+"""API routes for stacks that are deployed from a git repository: connect, detach and roll back.
+
+A pipeline with the stack's name does the actual deploys.
+"""
 
 from __future__ import annotations
 
@@ -36,12 +39,13 @@ _DEPLOY = Need(Access.OPERATE, "apps:create")
 
 
 class StackRollbackBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The commit to go back to. The body may be left out.
+    """The commit to roll back to. The body is optional.
 
     Attributes:
-        commit: the hash of a commit that was deployed before, or at least its first four digits. By default, it is the
-            last deployed commit other than that of the newest run.
-        deploy: the deploy of that commit with whose variables to compare the current ones; by default its last one.
+        commit: the hash of a previously deployed commit, or at least its first four digits. Defaults to the last
+            deployed commit other than that of the newest run.
+        deploy: the deploy of that commit whose variables are compared with the current ones. Defaults to its last
+            deploy.
     """
 
     commit: Annotated[str, Meta(max_length=64)] = ""
@@ -49,11 +53,11 @@ class StackRollbackBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
 
 
 class StackRunAnswer(Struct, frozen=True, kw_only=True):
-    """The run that deploys a stack. It belongs to the pipeline with the name and the namespace `name`.
+    """The pipeline run that deploys a stack. Both the pipeline's name and its namespace are `name`.
 
     Attributes:
-        commit_hash: null if the run is yet to find the newest commit.
-        warnings: what a rollback does not restore.
+        commit_hash: the commit being deployed; null if the run has not resolved the newest commit yet.
+        warnings: anything that a rollback does not restore.
     """
 
     name: str
@@ -64,7 +68,10 @@ class StackRunAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def follow_repository(call: Call) -> Response:
-    """Deploy a stack from a git repository now and on each push, with your permissions. Replaces earlier settings."""
+    """Deploy a stack from a git repository, now and on each push.
+
+    The deploys run with your permissions. This replaces any earlier repository settings.
+    """
     body = await call.decode_body(StackSourceBody, answer=PipelineDetail)
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in(_DEPLOY, name)
@@ -91,7 +98,10 @@ async def follow_repository(call: Call) -> Response:
 
 
 async def detach_stack(call: Call) -> Response:
-    """Disconnect a stack from its repository. The apps keep running; the stack's pipeline is deleted with its runs."""
+    """Disconnect a stack from its git repository.
+
+    The apps keep running. The stack's pipeline is deleted together with its runs.
+    """
     name = _require_pipeline(call).namespace
     operations = plan_detachment(call.state, name)
     await run_atomically(call, list(operations.values()), titles=list(operations))
@@ -99,7 +109,10 @@ async def detach_stack(call: Call) -> Response:
 
 
 async def roll_back_stack(call: Call) -> Response:
-    """Redeploy an earlier commit with the current variables. It stays deployed until the next push."""
+    """Roll back a git stack to an earlier commit.
+
+    The commit is redeployed with the current variables, and stays deployed until the next push.
+    """
     body = await call.decode_body(StackRollbackBody) if await call.has_body() else StackRollbackBody()
     pipeline = _require_pipeline(call)
     call.identity.authorise_in(_DEPLOY, pipeline.namespace)
@@ -110,7 +123,7 @@ async def roll_back_stack(call: Call) -> Response:
     outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a rollback: {type(outcome).__name__}")
-    # A repeated request gets the first one's run, whose commit the choice may no longer give.
+    # A retried request gets the first request's run, whose commit may differ from the one chosen now.
     run = call.state.pipeline_runs.get(outcome.run_id)
     commit = commit if run is None or run.commit is None else run.commit
     message = f"Stack is rolling back to commit {commit.hash[:10]}"
@@ -122,7 +135,7 @@ async def roll_back_stack(call: Call) -> Response:
 
 
 def _advise_settings_rollback(state: State, stack: str) -> str:
-    """Return how to undo the stack's last change if that was one of settings; "" if it was not."""
+    """Return a hint on how to undo the stack's last change if it was a settings change, or else ""."""
     rows = [row for row in list_deploys(state, stack) if row.status is not StackDeployStatus.ROLLED_BACK]
     last = next((row for row in reversed(rows) if not _is_kept_by_rollback(row)), None)
     if last is None or not last.source.settings:
@@ -134,7 +147,7 @@ def _advise_settings_rollback(state: State, stack: str) -> str:
 
 
 def _is_kept_by_rollback(row: StackDeploy) -> bool:
-    """Return whether a deploy has changed only domains and added services."""
+    """Return whether a deploy changed only domains and added services, which a rollback keeps."""
     kinds = {name.partition(" ")[0] for name in row.source.settings}
     return bool(kinds) and kinds <= {"domain", "database", "service"}
 
@@ -142,7 +155,7 @@ def _is_kept_by_rollback(row: StackDeploy) -> bool:
 async def _warn_of_variables(
     call: Call, pipeline: Pipeline, commit: Commit, number: int | None, *, has_advice: bool
 ) -> list[str]:
-    """Name the variables that the rollback does not restore, and say so if it therefore changes nothing."""
+    """Warn about the variables that the rollback does not restore, and if the commit is already deployed."""
     stack, running, warnings = pipeline.namespace, pipeline.running_commit, []
     rows = [
         row
@@ -165,15 +178,15 @@ async def _warn_of_variables(
 
 
 def _choose_commit(state: State, pipeline: Pipeline, wanted: str, advice: str) -> Commit:
-    """Return the commit to go back to. Raises InvalidRequest, Conflict.
+    """Return the commit to roll back to. Raises InvalidRequest and Conflict.
 
-    Only commits that were deployed count. The run has the owner's rights, and the repository also has commits that
-    nobody has approved, such as those of pull requests.
+    Only previously deployed commits are eligible. The run has the pipeline owner's permissions, and the repository also
+    contains commits that nobody has approved, such as those of pull requests.
     """
     runs = [run for run in reversed(runs_of(state, pipeline.name)) if run.commit is not None]
     good = [run.commit for run in runs if run.has_deployed and run.commit is not None]
     if pipeline.deployed is not None:
-        # Its run may have left the history.
+        # Its run may have been pruned from the history.
         good.insert(0, pipeline.deployed.commit)
     if not wanted:
         tried = next(
@@ -197,7 +210,9 @@ def _require_level(state: State) -> None:
 
 
 def _require_pipeline(call: Call) -> Pipeline:
-    """Return the pipeline of the stack in the path. Raises NotFound, also if the user may not see it."""
+    """Return the pipeline of the stack that the path names. Raises NotFound if it is missing or hidden from the
+    user.
+    """
     name = call.path["stack_name"]
     pipeline = find_stack_pipeline(call.state, name)
     if pipeline is None or not call.identity.reach(get_read_need("apps")).holds(name):

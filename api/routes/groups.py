@@ -1,4 +1,4 @@
-"""Groups of users. Members have the group's roles in addition to their own."""
+"""API routes for user groups. Members have the group's roles in addition to their own."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Names = Annotated[list[str], Meta(max_length=1000)]
 
 
 class GroupBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new group. `members`: user ids."""
+    """A request to create a group. `members` lists user IDs."""
 
     name: RoleName
     roles: Names = field(default_factory=list)
@@ -42,7 +42,7 @@ class GroupItem(Struct, frozen=True, kw_only=True):
     """A group, whose members have its roles in addition to their own.
 
     Attributes:
-        members: user ids.
+        members: the members' user IDs.
     """
 
     name: str
@@ -69,9 +69,9 @@ GROUP = Noun(
 
 
 async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
-    """Checks that the client may give the group's roles, and adds the field to a refusal.
+    """Propose a group change if the client may grant its roles, and prefix a refusal with the invalid field.
 
-    The state machine cannot add it: its answers are stored, and equal in all versions.
+    The state machine cannot add the field, because its responses are stored and must be identical in all versions.
     """
     group = command.group
     delegation.authorise_grant(call, grants.of_roles(call.state, group.roles), what=f"group {group.name}")
@@ -85,7 +85,7 @@ async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
 
 
 def _require_rights_of(call: Call, name: str) -> None:
-    """Raises PermissionDenied if the group exists, and allows something that the client may not do."""
+    """Raise PermissionDenied if the group exists and has a permission that the client lacks."""
     if (group := call.state.groups.get(name)) is not None:
         delegation.require_rights(call, grants.of_roles(call.state, group.roles), what=f"group {name}")
 

@@ -1,4 +1,4 @@
-"""The health of the cluster, of a container and of a node.
+"""API routes for the health of the cluster, of a container and of a node.
 
 ``GET /health`` and ``GET /health/ready`` need no authentication, so that monitors and load balancers can use them.
 """
@@ -37,12 +37,13 @@ from runtime.gateway.local import NODE_HISTORY
 
 
 class Component(Struct, frozen=True, omit_defaults=True):
-    """The health of all nodes, all containers or all services.
+    """The combined health of all nodes, all containers or all services.
 
-    With the status ``unknown``, the numbers are the last ones that this node has learned.
+    If the status is ``unknown``, the numbers are the last ones that this node received.
 
     Attributes:
-        unchecked: the containers that run without a check. They count as neither healthy nor unhealthy.
+        unchecked: the number of containers that run without a health check. They count as neither healthy nor
+            unhealthy.
     """
 
     status: str
@@ -65,7 +66,7 @@ class AlertCounts(Struct, frozen=True):
 
 
 class FailingPart(Struct, frozen=True):
-    """A part of a node's daemon that has met an unexpected error. Its alert names the object that caused the error."""
+    """A component of a node's daemon that hit an unexpected error. Its alert names the object that caused it."""
 
     node_id: str
     part: str
@@ -75,10 +76,11 @@ class HealthAnswer(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy, a part of a daemon fails, or an alert is critical;
-            ``unhealthy`` without a leader, or if this node's copy of the state differs from the others.
-        stale: whether the node has no leader. Then containers and services are ``unknown``, the alerts are the last
-            ones that it has learned, and only nodes that it hears by gossip count as healthy.
+        status: ``degraded`` while a component is not healthy, a component of a daemon is failing, or an alert is
+            critical; ``unhealthy`` if there is no leader, or if this node's copy of the state has diverged from the
+            others.
+        stale: whether the node has no leader. In that case containers and services are ``unknown``, the alerts are the
+            last ones that it received, and only the nodes that it hears from by gossip count as healthy.
     """
 
     status: str
@@ -98,7 +100,7 @@ class ReadinessAnswer(Struct, frozen=True):
 
 
 class HistoryEntry(Struct, frozen=True):
-    """A result of a health check."""
+    """The result of one health check."""
 
     timestamp: str
     status: str
@@ -128,7 +130,7 @@ class NodeHistoryEntry(Struct, frozen=True, kw_only=True):
 
 
 class NodeHealthAnswer(Struct, frozen=True, kw_only=True):
-    """The health of a node with its history. Usages are percent of the whole node, null if unknown."""
+    """The health of a node with its history. Usage values are percentages of the whole node, or null if unknown."""
 
     id: str
     status: str
@@ -142,9 +144,9 @@ class NodeHealthAnswer(Struct, frozen=True, kw_only=True):
 
 
 COUNTED = Need(Access.VIEW, "containers:read")
-"""To have a container counted."""
+"""The permission that a client needs for a container to be included in its health counts."""
 _DEGRADING = (AlertKind.POOL_FAILED, AlertKind.LINK_BROKEN, AlertKind.DISK_SLOW)
-"""Faults of the cluster itself, whose alerts need not be critical."""
+"""Alert kinds that mark the cluster as degraded even if they are not critical, since they are its own faults."""
 
 
 def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> Component:
@@ -174,7 +176,7 @@ def _count_alerts(state: State, reach: Reach, severity: Severity) -> int:
 
 
 def _without_leader(known: Components, state: State, cluster: ClusterView) -> Components:
-    """The components as far as a node can observe them whose state may be old."""
+    """Return the component health that a node without a leader, whose state may be stale, can still observe."""
     alive = {node_id for node_id, member in cluster.members().items() if member.state == "alive"} | {cluster.node_id}
     nodes = {cluster.node_id, *state.nodes}
     return Components(
@@ -185,19 +187,19 @@ def _without_leader(known: Components, state: State, cluster: ClusterView) -> Co
 
 
 def health_answer(state: State, cluster: ClusterView, reach: Reach, known: HealthCounts) -> HealthAnswer:
-    """`reach`: the namespaces whose containers, services and alerts count."""
+    """Compute the cluster's health. Only the containers, services and alerts in the scope `reach` are counted."""
     state = cluster.add_observations(state)
     components, stale = _count_components(state, reach, known), cluster.leader_id is None
     if stale:
         components = _without_leader(components, state, cluster)
     words = {components.nodes.status, components.containers.status, components.services.status}
     severities = (Severity.CRITICAL, Severity.WARNING, Severity.INFO)
-    # This node knows its own parts best, also while it has no leader to report them to.
+    # Use this node's own view of its components, which is current even while there is no leader to report to.
     failing = [
         each for each in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)) if each[0] != cluster.node_id
     ]
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
-    # Whatever the client may see: the status is that of the cluster.
+    # The overall status is that of the whole cluster, regardless of what the client may see.
     is_alarmed = state.get_members(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
     is_whole = words == {"healthy"} and not (failing or is_alarmed or any(map(state.list_alerts, _DEGRADING)))
     return HealthAnswer(
@@ -214,8 +216,8 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach, known: Healt
 async def get_health(call: Call) -> Response:
     """Get the health of the cluster.
 
-    For a user of some namespaces, only their containers, services and alerts count. If there are tenants, none count
-    without credentials.
+    For a user who is limited to some namespaces, only the containers, services and alerts there are counted. If the
+    cluster has tenants, none are counted for an unauthenticated request.
     """
     reach = await _counted(call)
     return Response(health_answer(call.state, call.deps.cluster, reach, call.services.health))
@@ -243,7 +245,7 @@ async def _counted(call: Call) -> Reach:
         if call.state.tenants:
             identity = await call.services.authenticator.identify(authorization, call.address)
         elif (token := bearer(authorization or "")) is not None:
-            # Monitors poll this route, so it neither asks the leader nor counts a wrong password towards a lockout.
+            # Monitors poll this route, so it neither contacts the leader nor counts a wrong password towards a lockout.
             identity = call.services.authenticator.identify_token(token)
         else:
             return public
@@ -284,7 +286,7 @@ async def get_node_health(call: Call) -> Response:
     member = call.deps.cluster.members().get(node.id)
     vitals = member.vitals if member is not None else None
     alive = member is not None and member.state == "alive"
-    # Only the node itself has its history, so do not ask a node that is unreachable.
+    # Only the node itself has its history, so skip the request if it is unreachable.
     samples = (await call.deps.nodes.call(node.id, NODE_HISTORY, None))[::-1] if alive else []
     last_seen_s = member.last_seen_s if member is not None else None
     return Response(

@@ -1,4 +1,4 @@
-"""Releases of Helm charts: installed, upgraded, rolled back, tested and uninstalled."""
+"""API routes to install, upgrade, roll back, test and uninstall Helm releases."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
 _ANSWER_S = 25.0
-"""After this time, a change whose hooks still run is answered. Proxies often cut connections after 30 or 60 s."""
+"""How long a request waits for hooks before it responds. Proxies often cut connections after 30 or 60 s."""
 
 
 class HelmReleaseItem(Struct, frozen=True, kw_only=True):
-    """A release: a chart that was installed under a name.
+    """A Helm release: a chart that was installed under a name.
 
     Attributes:
-        status: deployed or failed, or pending-install, pending-upgrade, pending-rollback, uninstalling or testing while
-            its hooks run.
-        revision: rises with each upgrade and rollback.
+        status: deployed or failed; or, while its hooks run, pending-install, pending-upgrade, pending-rollback,
+            uninstalling or testing.
+        revision: the revision number, which increases with each upgrade and rollback.
     """
 
     name: str
@@ -81,9 +81,9 @@ class HelmHook(Struct, frozen=True, kw_only=True):
     """A hook of a chart.
 
     Attributes:
-        events: when it is created, such as ``post-install`` or ``test``.
-        status: that of the last run of its job; "" if it has not run, or if its job was deleted.
-        run_id: that run, whose log the job `name` has.
+        events: the events at which it is created, such as ``post-install`` or ``test``.
+        status: the status of its job's last run; "" if it has not run, or if its job was deleted.
+        run_id: the ID of that run, whose log is available from the job `name`.
     """
 
     name: str
@@ -97,16 +97,16 @@ class HelmHook(Struct, frozen=True, kw_only=True):
 
 
 class HelmReleaseDetail(HelmReleaseItem, frozen=True, kw_only=True):
-    """A release with what one of its revisions installed.
+    """A release, with the details of one of its revisions.
 
     Attributes:
-        values: those that the user gave. The values of its Secrets are ``<hidden>``, also in `notes` and `objects`; an
-            upgrade that sends this word keeps the value.
-        objects: the Kubernetes objects of the chart, also its hooks.
-        revisions: the numbers of the revisions that are kept.
-        description: by the user, or what the revision came from.
+        values: the user-supplied values. The values of the release's Secrets appear as ``<hidden>``, also in `notes`
+            and `objects`. An upgrade that sends this placeholder keeps the stored value.
+        objects: the chart's Kubernetes objects, including its hooks.
+        revisions: the numbers of the retained revisions.
+        description: the user's description, or else the action that created the revision.
         message: why the last change failed, with the last log lines of its hook.
-        apps: what the newest revision did with the apps of the release.
+        apps: what the newest revision did to each of the release's apps.
     """
 
     app_version: str
@@ -121,15 +121,15 @@ class HelmReleaseDetail(HelmReleaseItem, frozen=True, kw_only=True):
 
 
 class HelmChangeBody(ChartSource, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A chart and how it is installed.
+    """A chart, and the options for installing it.
 
     Attributes:
         decrypted: the parts of `values` that came from encrypted files.
-        description: for the history.
-        hooks: whether the hooks of the chart run.
-        timeout: how long each hook may take.
-        wait: whether hooks after the change wait until the apps are ready.
-        detach: whether to respond when the first hook has started. Without it, the answer waits up to 25 seconds.
+        description: a description for the release's history.
+        hooks: whether to run the chart's hooks.
+        timeout: the timeout for each hook.
+        wait: whether to wait until the apps are ready before running the post-hooks.
+        detach: whether to respond as soon as the first hook has started. Otherwise, the request waits up to 25 seconds.
         dry_run: whether to return the changes without making them.
     """
 
@@ -144,18 +144,19 @@ class HelmChangeBody(ChartSource, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class HelmReleaseBody(HelmChangeBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A chart to install as the release `name`. `namespace`: by default that of the query, or else `default`."""
+    """A chart to install as the release `name`. `namespace` defaults to the query's, or else to `default`."""
 
     name: Name
     namespace: Name | None = None
 
 
 class HelmUpgradeBody(HelmChangeBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The new chart and values of a release. Without values, it keeps those that it has.
+    """The new chart and values for a release. If no values are given, the release keeps its current ones.
 
     Attributes:
-        reuse_values: whether `values` change those that the release has, and not those of the chart.
-        reset_values: whether the release loses its values if none are given.
+        reuse_values: whether `values` are merged over the release's current values, rather than only over the chart's
+            defaults.
+        reset_values: whether to discard the release's values if none are given.
     """
 
     reuse_values: bool = False
@@ -163,7 +164,7 @@ class HelmUpgradeBody(HelmChangeBody, frozen=True, kw_only=True, forbid_unknown_
 
 
 class HelmRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The revision to go back to, by default the last one that worked. The other fields are those of an upgrade."""
+    """The revision to roll back to, by default the last successful one. The other fields are as for an upgrade."""
 
     revision: int | None = None
     hooks: bool = True
@@ -174,12 +175,12 @@ class HelmRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class HelmTestBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Which tests of a release run.
+    """A request to run a release's tests.
 
     Attributes:
-        names: of the hooks; by default all.
-        timeout: how long each of them may take.
-        detach: whether to answer when the first one has started.
+        names: the names of the test hooks to run. Defaults to all.
+        timeout: the timeout for each test.
+        detach: whether to respond as soon as the first test has started.
     """
 
     names: list[str] | None = None
@@ -188,11 +189,11 @@ class HelmTestBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class HelmReleaseAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a change of a release.
+    """The result of a change to a release.
 
     Attributes:
-        status: as in the release. While hooks run, `objects` is empty.
-        warnings: what the objects do otherwise than on Kubernetes.
+        status: the release's status. While hooks are running, `objects` is empty.
+        warnings: ways in which the objects behave differently than on Kubernetes.
     """
 
     name: str
@@ -240,7 +241,10 @@ HELM_RELEASE = Noun(
 
 
 def _require_release(call: Call) -> Secret:
-    """The release in the path. Raises NotFound, and PermissionDenied for others' values."""
+    """Return the secret of the release that the path names.
+
+    Raises NotFound, and PermissionDenied if the client may not see the release's values.
+    """
     namespace, name = call.query.text(NAMESPACE.name) or DEFAULT, call.path["release_name"]
     secret, visible = find_release_secret(call.state, namespace, name), call.identity.reach(get_read_need("apps"))
     if secret is None or not (visible | call.identity.reach(SEE_VALUES)).holds(namespace):
@@ -304,7 +308,7 @@ def _list_apps(state: State, secret: Secret) -> Iterator[DeployedObject]:
     since_s = state.secret_versions[version_id(secret.name, secret.version)].created_at_s
     for app in list_labelled(state, "apps", secret.namespace, OWNER, get_release_name(secret)):
         deployment = state.deployments.get(app.rollout or app.failed_rollout)
-        # One that failed under an earlier revision does not concern this one.
+        # Ignore a deployment that failed under an earlier revision.
         if deployment is not None and deployment.created_at_s < since_s:
             deployment = None
         is_new = app.created_at_s >= since_s
@@ -323,7 +327,7 @@ async def install(call: Call) -> Response:
     """Install a Helm chart as a release."""
     body = await call.decode_body(HelmReleaseBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
-    # Before the chart is rendered, which may take a minute of CPU time and the login of its repository.
+    # Authorise before rendering, which may take a minute of CPU time and uses the repository's credentials.
     call.identity.authorise_in(SEE_ENV, namespace)
     if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
@@ -336,7 +340,7 @@ async def install(call: Call) -> Response:
 
 
 async def upgrade(call: Call) -> Response:
-    """Upgrade a release to another version or other values of its chart."""
+    """Upgrade a release to another chart version or to new values."""
     body = await call.decode_body(HelmUpgradeBody)
     secret = _require_release(call)
     present = load_revision(call, secret, find_deployed_number(secret))
@@ -344,7 +348,7 @@ async def upgrade(call: Call) -> Response:
     given = hiding.restore_hidden(body.values, present.values)
     values = overlay_values(present.values, given) if keeps else given
     name, namespace, number = get_release_name(secret), secret.namespace, secret.version + 1
-    # A chart can look up the data of hooks, which no check has seen if these have never run.
+    # A chart can look up the data of hooks, which no check has seen if those hooks never ran.
     if values != body.values or any(
         is_hook(each) and each["kind"] in ("Secret", "ConfigMap") for each in present.objects
     ):
@@ -365,7 +369,7 @@ def _list_reused(present: Revision, values: dict[str, Any]) -> list[DecryptedVal
 
 
 async def rollback(call: Call) -> Response:
-    """Roll a release back to an earlier revision, which creates a new revision."""
+    """Roll back a release to an earlier revision. This creates a new revision."""
     body = await call.decode_body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
     secret = _require_release(call)
     number = body.revision or find_earlier_number(secret)
@@ -383,9 +387,12 @@ async def rollback(call: Call) -> Response:
 
 
 async def uninstall(call: Call) -> Response:
-    """Delete the apps, jobs, secrets and config files of a release. Its volumes stay."""
+    """Uninstall a release.
+
+    This deletes its apps, jobs, secrets and config files. Its volumes are kept.
+    """
     secret = _require_release(call)
-    # Secrets and config files that left the chart stay until now, so that a rollback finds them.
+    # Load all revisions: secrets and config files that were removed from the chart are kept until now, for rollbacks.
     revisions = {number: load_revision(call, secret, number) for number in secret.versions}
     options = Options(
         hooks=not call.query.boolean("no_hooks"),
@@ -400,7 +407,7 @@ async def uninstall(call: Call) -> Response:
 
 
 async def test(call: Call) -> Response:
-    """Run the tests of a release: the hooks of its chart for the event `test`."""
+    """Run a release's tests, which are its chart's hooks for the event `test`."""
     body = await call.decode_body(HelmTestBody) if await call.has_body() else HelmTestBody()
     secret = _require_release(call)
     name, revision = get_release_name(secret), load_revision(call, secret, find_deployed_number(secret))
@@ -410,7 +417,7 @@ async def test(call: Call) -> Response:
         missing = f"no test {', '.join(unknown)}; there are: {', '.join(tests)}" if tests else "no tests"
         raise InvalidRequest(f"{'names: ' if tests else ''}release {name!r} has {missing}")
     chosen = [hook.document for hook in tests.values() if body.names is None or hook.name in body.names]
-    # The tests may use these, and those with decrypted values are not among the config files of the namespace.
+    # The tests may use these ConfigMaps, and those with decrypted values are not among the namespace's config files.
     chosen += [
         each for each in revision.objects if revision.decrypted and each["kind"] == "ConfigMap" and not is_hook(each)
     ]
@@ -440,7 +447,7 @@ def _make_revision(
 
 
 def _parse_seconds(timeout: Duration) -> float:
-    """Raises InvalidRequest."""
+    """Parse a timeout into seconds. Raises InvalidRequest."""
     try:
         return duration_s(timeout)
     except ValueError as error:
@@ -468,7 +475,10 @@ async def _change_release(
 
 
 async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
-    """Whether the change is over. One with slow hooks goes on without the client. Raises ApiError."""
+    """Execute a change, and return whether it has finished. Raises ApiError.
+
+    A change with slow hooks continues in the background.
+    """
     await trio.to_thread.run_sync(change.check)
     if change.is_long:
         await change.check_rights()

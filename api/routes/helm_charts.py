@@ -1,4 +1,4 @@
-"""Helm charts: searched, fetched and rendered without installing them."""
+"""API routes to search, fetch and render Helm charts without installing them."""
 
 from __future__ import annotations
 
@@ -27,20 +27,20 @@ NAMESPACE = Parameter("namespace", description="the namespace of the release; by
 
 
 class HelmChartBody(ChartSource, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A chart for apps of `namespace`, by default that of the query, or else `default`."""
+    """A chart to fetch on behalf of `namespace`, which defaults to the query's, or else to `default`."""
 
     namespace: Name | None = None
 
 
 class HelmTemplateBody(HelmChartBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A chart to render. If there is a release `name`, it is rendered as for its upgrade."""
+    """A chart to render. If the release `name` exists, the chart is rendered as for an upgrade of it."""
 
     name: Name
     values: dict[str, Any] = field(default_factory=dict)
 
 
 class HelmTemplateAnswer(Struct, frozen=True, kw_only=True):
-    """The Kubernetes objects that a chart makes. `sources`: the template of each."""
+    """The Kubernetes objects rendered from a chart. `sources` names the template of each."""
 
     version: str
     app_version: str
@@ -53,8 +53,8 @@ class HelmChartItem(Struct, frozen=True, kw_only=True):
     """A version of a chart in a repository.
 
     Attributes:
-        name: with its repository: ``bitnami/nginx``.
-        app_version: of the application in the chart.
+        name: the chart's name with its repository, such as ``bitnami/nginx``.
+        app_version: the version of the application in the chart.
     """
 
     name: str
@@ -72,7 +72,7 @@ class HelmChartsAnswer(Struct, frozen=True, kw_only=True):
 
 
 class HelmChartAnswer(Struct, frozen=True, kw_only=True):
-    """A chart. `archive`: as ``.tgz`` in base64."""
+    """A downloaded chart. `archive` is its base64-encoded ``.tgz``."""
 
     archive: bytes
 
@@ -113,7 +113,7 @@ async def search_charts(call: Call) -> Response:
         except ApiError as error:
             warnings.append(f"repository {name}: {error.message.removeprefix('chart: ')}")
             return
-        # In a thread, because a large repository has 20,000 versions.
+        # Use a thread, because a large repository has 20,000 versions.
         found[repository.name] = await trio.to_thread.run_sync(_items, repository, versions)
 
     async with trio.open_nursery() as nursery:
@@ -148,9 +148,9 @@ async def template(call: Call) -> Response:
     made = await render_chart(
         call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known
     )
-    # A chart keeps the passwords of the installed release by looking them up.
+    # A chart preserves the installed release's passwords by looking them up, so they must be redacted.
     secrets = hiding.find_generated(known, body.values)
-    # The values that the client has sent as hidden are in the objects now.
+    # The values that the client sent as hidden have been restored, and now appear in the objects.
     variables = set() if secret is None else {value for _, value in list_secret_variables(call, namespace)}
     variables |= decrypted - hiding.select_contained(decrypted, body.values)
     answer = HelmTemplateAnswer(
@@ -164,7 +164,7 @@ async def template(call: Call) -> Response:
 
 
 _DEPLOYERS: Mapping[str, Any] = {"access": SEE_ENV.access, "permission": SEE_ENV.permission, "sifted": True}
-"""For those who may deploy in any namespace, because repositories may have logins."""
+"""Access rules for users who may deploy in at least one namespace, because repositories may have credentials."""
 ROUTES = (
     Route(
         method="GET",

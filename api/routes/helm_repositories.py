@@ -1,4 +1,4 @@
-"""Repositories of Helm charts."""
+"""API routes to list, add and remove Helm chart repositories."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from consensus.store.state import State
 
 
 class HelmRepositoryItem(Struct, frozen=True, kw_only=True):
-    """A repository of charts."""
+    """A Helm chart repository."""
 
     name: str
     url: str
@@ -32,7 +32,7 @@ class HelmRepositoryItem(Struct, frozen=True, kw_only=True):
 
 
 class HelmRepositoryBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A repository of charts. `url` of an OCI registry is its host with a path, also with ``oci://``."""
+    """A Helm chart repository to add. For an OCI registry, `url` is its host and path, optionally with ``oci://``."""
 
     name: Name
     url: str
@@ -65,7 +65,10 @@ HELM_REPOSITORY = Noun(
 
 
 async def add_repository(call: Call) -> Response:
-    """Add a Helm repository, or change its credentials, which are stored as a secret in namespace `default`."""
+    """Add a Helm repository, or change its credentials.
+
+    The credentials are stored as a secret in the namespace `default`.
+    """
     body = await call.decode_body(HelmRepositoryBody)
     url = check_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
     repository = ChartRepository(name=body.name, url=url, username=body.username, password=body.password)
@@ -78,7 +81,7 @@ async def add_repository(call: Call) -> Response:
 
 
 async def remove_repository(call: Call) -> Response:
-    """Remove a Helm repository. Its releases stay."""
+    """Remove a Helm repository. Releases installed from it are kept."""
     name = call.path["repository_name"]
     secret = find_repository_secret(call.state, name)
     if secret is None:

@@ -1,4 +1,4 @@
-"""The usage of CPU, memory and network in the last hours, from the nodes themselves."""
+"""API route for the CPU, memory and network usage of the last hours, which is fetched from the nodes."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ _NODES = Need(Access.VIEW, "nodes:read")
 
 
 class History(Struct, frozen=True, kw_only=True):
-    """Mean values of successive intervals.
+    """Resource usage as mean values over successive intervals.
 
     Attributes:
         start: when the first interval begins.
         step_s: the length of an interval in seconds.
-        series: a row for each node, app or container.
-        problems: nodes that did not respond. Their figures are missing.
+        series: one series for each node, app or container.
+        problems: the nodes that did not respond. Their metrics are missing.
     """
 
     start: str
@@ -65,7 +65,7 @@ async def get_history(call: Call) -> Response:
 
 
 def _query(call: Call) -> UsageQuery:
-    """Raises InvalidRequest."""
+    """Parse the request's parameters into a usage query. Raises InvalidRequest."""
     given, app = call.query, call.query.text("app")
     by = given.text("by") or _usual_grouping(call, app)
     if by not in _GROUPINGS:
@@ -93,12 +93,12 @@ def _usual_grouping(call: Call, app: str | None) -> Grouping:
 
 
 def _owner(call: Call, name: str) -> App | Job | None:
-    """The app or job that the client means by `name`; None if there is none now. Raises InvalidRequest."""
+    """Return the app or job that `name` refers to, or None if it does not currently exist. Raises InvalidRequest."""
     return call.state.apps.get(call.resolve_key("apps", name)) or call.state.jobs.get(call.resolve_key("jobs", name))
 
 
 def _step_s(call: Call, range_s: float) -> int:
-    """A multiple of SHORTEST_STEP_S. Raises InvalidRequest."""
+    """Return the interval length in seconds, rounded up to a multiple of SHORTEST_STEP_S. Raises InvalidRequest."""
     text = call.query.text("step")
     if text is None:
         step_s = range_s / USUAL_STEPS

@@ -1,4 +1,4 @@
-"""Scans of images for vulnerabilities."""
+"""API route that scans container images for vulnerabilities."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consensus.rights.access import Access
 
 
 class ScanBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """An image to scan. `namespace`: whose logins to registries are used, and whose security policies count."""
+    """An image to scan. `namespace` selects the registry credentials and the security policies that apply."""
 
     image: Annotated[str, Meta(min_length=1, max_length=512)]
     namespace: Name | None = None
@@ -29,13 +29,13 @@ class ScanAnswer(Struct, frozen=True, kw_only=True):
     """The vulnerabilities of an image, the most severe first.
 
     Attributes:
-        compliant: whether no security policy objects to the image; `objections` has the reasons.
-        image_digest: null if the image is not from a registry.
+        compliant: whether the image passes all security policies. `objections` lists any violations.
+        image_digest: the image's digest; null if the image is not from a registry.
         node_id: the node that scanned the image.
-        database_updated_at: when the vulnerability database was made.
-        system: the distribution in the image; empty if there is none.
-        packages: how many packages were recognised.
-        warnings: what may make the result incomplete.
+        database_updated_at: when the vulnerability database was built.
+        system: the Linux distribution in the image; empty if there is none.
+        packages: the number of recognised packages.
+        warnings: reasons why the result may be incomplete.
     """
 
     image: str
@@ -54,7 +54,10 @@ class ScanAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def scan_image(call: Call) -> Response:
-    """Scan an image for vulnerabilities. The first scan of an image takes some seconds, or minutes if it is large."""
+    """Scan an image for vulnerabilities.
+
+    The first scan of an image takes a few seconds, or minutes if the image is large.
+    """
     body = await call.decode_body(ScanBody)
     refuse_problems(image_problems("image", body.image))
     namespace = body.namespace or call.usual_namespace
@@ -83,7 +86,7 @@ async def scan_image(call: Call) -> Response:
 
 
 async def _resolved(call: Call, image: str, namespace: str) -> tuple[str, str]:
-    """The image with the digest that a deploy would get, and why there is none if its registry failed."""
+    """Return the image pinned to the digest that a deploy would use, and an error message if its registry failed."""
     resolve = call.deps.resolve_image
     try:
         found = await resolve(image, namespace)

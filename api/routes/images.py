@@ -1,4 +1,4 @@
-"""The images on the nodes: list, pull and remove them."""
+"""API routes to list, pull and prune the container images on the nodes."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ class ImageItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         names: its tags.
-        digests: its names in registries, with their digests.
-        size: in bytes, with the layers that other images have, too.
-        containers: the number of containers that use it, also those of other programs.
+        digests: its registry references, with their digests.
+        size: its size in bytes, including layers that are shared with other images.
+        containers: the number of containers that use it, including those of other programs.
         pulled: whether Hivemind pulled it. Other images are removed only if `images.prune_foreign` is on.
         last_used: when it was pulled or last used.
-        unanswered: nodes that did not respond, so their images are missing from the list.
+        unanswered: the nodes that did not respond, whose images are missing from the list.
     """
 
     node_id: str
@@ -51,11 +51,11 @@ class ImageItem(Struct, frozen=True, kw_only=True):
 
 
 class PullItem(Struct, frozen=True, kw_only=True):
-    """The progress of a pull, in bytes.
+    """The progress of an image pull, in bytes.
 
     Attributes:
-        total: grows while the registry names more layers.
-        unanswered: nodes that did not respond.
+        total: the size known so far, which grows as the registry reports more layers.
+        unanswered: the nodes that did not respond.
     """
 
     node_id: str
@@ -70,8 +70,8 @@ class ImagePullBody(Struct, frozen=True, forbid_unknown_fields=True):
     """An image to pull.
 
     Attributes:
-        node: the node that pulls it; by default all nodes do.
-        namespace: whose logins to registries are used.
+        node: the node that pulls it. Defaults to all nodes.
+        namespace: the namespace whose registry credentials are used.
     """
 
     image: ImageName
@@ -80,7 +80,7 @@ class ImagePullBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PulledImageItem(Struct, frozen=True, kw_only=True):
-    """An image that a node has pulled. `new`: whether the node did not have it before."""
+    """An image that a node has pulled. `new` is true if the node did not have it before."""
 
     node_id: str
     id: str
@@ -97,7 +97,7 @@ class ImagePulledAnswer(Struct, frozen=True):
 
 
 class RegistryLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A login to an image registry. `password`: may also be a token."""
+    """Credentials for an image registry. `password` may also be a token."""
 
     host: Annotated[str, Meta(min_length=1, max_length=255)]
     username: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -105,12 +105,12 @@ class RegistryLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ImagePruneBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Which unused images to remove.
+    """A request to remove unused images.
 
     Attributes:
-        node: the node that removes them; by default all nodes do.
-        all: also images that Hivemind did not pull.
-        dry_run: only answer what would be removed.
+        node: the node that removes them. Defaults to all nodes.
+        all: whether to also remove images that Hivemind did not pull.
+        dry_run: whether to only report what would be removed.
     """
 
     node: str | None = None
@@ -119,7 +119,7 @@ class ImagePruneBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RemovedImageItem(Struct, frozen=True, kw_only=True):
-    """An image that was removed from a node. `freed`: the bytes that no other image uses."""
+    """An image that was removed from a node. `freed` is the number of bytes that no other image used."""
 
     node_id: str
     id: str
@@ -128,7 +128,7 @@ class RemovedImageItem(Struct, frozen=True, kw_only=True):
 
 
 class ImagesPrunedAnswer(Struct, frozen=True):
-    """The removed images of each node. `freed`: the sum in bytes."""
+    """The images that were removed from each node. `freed` is the total in bytes."""
 
     removed: list[RemovedImageItem]
     freed: int
@@ -139,9 +139,10 @@ class ImagesPrunedAnswer(Struct, frozen=True):
 async def _everywhere(
     state: State, nodes: Nodes, node_id: str | None, service: Service[None, list[T]]
 ) -> tuple[list[tuple[str, T]], list[str]]:
-    """What one node or all have, and the nodes that did not answer.
+    """Call `service` on one node or all, and return the (node ID, item) pairs and the nodes that did not respond.
 
-    Raises NodeUnreachable if nothing was found and a node did not answer, since the list could not name it.
+    Raises NodeUnreachable if nothing was found and a node did not respond, since an empty list could not report that
+    node.
     """
     answers, problems = await call_nodes(state, nodes, node_id, service, None)
     found = [(node_id, each) for node_id, answer in answers.items() for each in answer]
@@ -151,7 +152,7 @@ async def _everywhere(
 
 
 async def images_on(state: State, nodes: Nodes, node_id: str | None) -> list[ImageItem]:
-    """The images on one node or on all, by name. Raises GatewayErrors, InvalidRequest."""
+    """List the images on one node or on all nodes, sorted by name. Raises GatewayErrors and InvalidRequest."""
     found, unanswered = await _everywhere(state, nodes, node_id, LIST)
     found.sort(key=lambda each: (each[1].names or each[1].digests, each[0]))
     return [
@@ -181,7 +182,7 @@ async def list_images(call: Call) -> Response:
 
 
 async def list_pulls(call: Call) -> Response:
-    """List the image pulls that have started, with their progress."""
+    """List the image pulls in progress."""
     found, unanswered = await _everywhere(call.state, call.deps.nodes, _chosen(call), PROGRESS)
 
     def item(source: tuple[str, PullUnderWay]) -> PullItem:
@@ -201,7 +202,7 @@ async def list_pulls(call: Call) -> Response:
 async def pull(call: Call) -> Response:
     """Pull an image on one node or on all. The request returns when the pulls have finished."""
     body = await call.decode_body(ImagePullBody)
-    # Whoever may run containers in the namespace may use its logins.
+    # Anyone who may run containers in the namespace may use its registry credentials.
     call.identity.authorise_in(Need(Access.OPERATE, "apps:create"), body.namespace)
     found, problems = await call_nodes(
         call.state, call.deps.nodes, body.node, PULL, PullRequest(body.image, body.namespace)

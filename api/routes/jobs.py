@@ -1,4 +1,4 @@
-"""Jobs: create, update, suspend and trigger them; their runs and logs."""
+"""API routes to create, update, suspend and trigger jobs, and for their runs and logs."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from consensus.rights.access import Access, Need
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):
-    """The result of a change of a job.
+    """The result of a change to a job.
 
     Attributes:
-        run_id: the run that it started, if any.
+        run_id: the run that the change started, if any.
         container_ids: the containers of that run.
-        warnings: what the change could not do as requested.
+        warnings: anything that the change could not do as requested.
     """
 
     name: str
@@ -90,7 +90,7 @@ RUN = Noun(
 
 
 async def create(call: Call) -> Response:
-    """Create a job. Without a schedule, it runs once, immediately."""
+    """Create a job. A job without a schedule runs once, immediately."""
     spec = await call.place_new_row(await call.decode_body(JobSpec))
     refuse_problems(spec.problems())
     authorise_data_access(call, spec)
@@ -121,7 +121,7 @@ async def update(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Delete a job with its runs and their logs."""
+    """Delete a job, including its runs and their logs."""
     name = call.path["name"]
     await call.propose(DeleteJob(name))
     return Response(Message(name=short(name), message="Job deleted successfully"))
@@ -169,7 +169,7 @@ async def stop_run(call: Call) -> Response:
 
 
 async def forget_run(call: Call) -> Response:
-    """Delete a finished run with its logs."""
+    """Delete a finished run and its logs."""
     run = _run(call)
     if not run.status.finished:
         raise Conflict(f"run {run.id!r} has not finished; stop it first")

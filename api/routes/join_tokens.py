@@ -1,4 +1,8 @@
-"""Tokens with which new nodes join: the cluster's own, and others that expire or are for a few nodes only."""
+"""API routes for join tokens, which authenticate new nodes when they join the cluster.
+
+The cluster has one permanent token, which can be rotated. Additional tokens can have an expiry or a maximum number of
+uses.
+"""
 
 from __future__ import annotations
 
@@ -35,19 +39,19 @@ class TokenAnswer(Struct, frozen=True):
 
 
 class RotatedJoinToken(Struct, frozen=True):
-    """The cluster's own join token after its replacement."""
+    """The cluster's new permanent join token after a rotation."""
 
     token: str
     message: str
 
 
 class JoinTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new join token.
+    """A request to create a join token.
 
     Attributes:
-        expires_in: its lifetime; by default it has no end. One that is created with an API key ends with that key at
-            the latest.
-        uses: how many nodes may join with it; by default any number.
+        expires_in: the token's lifetime. By default it never expires. A token created with an API key expires no later
+            than that key.
+        uses: the maximum number of nodes that may join with the token. Unlimited by default.
     """
 
     expires_in: Duration | None = None
@@ -73,10 +77,10 @@ class JoinTokenItem(Struct, frozen=True, kw_only=True):
 
 
 class CreatedJoinToken(JoinTokenItem, frozen=True, kw_only=True):
-    """A join token with its secret.
+    """A newly created join token, including its secret.
 
     Attributes:
-        token: for the setting `token` of new nodes. Only this response contains it.
+        token: the value for the `token` setting of new nodes. It is only returned in this response.
     """
 
     token: str
@@ -115,7 +119,10 @@ async def get_token(call: Call) -> Response:
 
 
 async def rotate_join_token(call: Call) -> Response:
-    """Rotate the cluster's join token. Nodes can no longer join with the old one or with `cluster_secret`."""
+    """Rotate the cluster's join token.
+
+    Nodes can no longer join with the old token or with `cluster_secret`.
+    """
     delegation.require_lasting(call, "the cluster's join token")
     await call.propose(plan_rotation(call))
     if (cluster := call.state.cluster) is None:
@@ -126,19 +133,25 @@ async def rotate_join_token(call: Call) -> Response:
 
 
 async def _format_token(call: Call, secret: str) -> str:
-    """Return the token for `secret`. It also has the CA's fingerprint, by which new nodes verify the cluster."""
+    """Return the complete join token for `secret`.
+
+    The token also contains the CA's fingerprint, which new nodes use to verify the cluster.
+    """
     prefix = (await call.deps.join_token()).rpartition(".")[0]
     return f"{prefix}.{secret}"
 
 
 def plan_rotation(call: Call) -> RotateJoinSecret:
-    """The command that gives the cluster a new join token. Raises Unavailable."""
+    """Return the command that replaces the cluster's join token. Raises Unavailable."""
     secret = secrets.token_hex(_SECRET_BYTES)
     return RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode()))
 
 
 async def create_join_token(call: Call) -> Response:
-    """Create a join token with an expiry or a limit on its uses. Only this response contains it."""
+    """Create a join token with an expiry or a maximum number of uses.
+
+    The token is only returned in this response.
+    """
     body = await call.decode_body(JoinTokenBody)
     try:
         lifetime_s = None if body.expires_in is None else duration_s(body.expires_in)
@@ -165,7 +178,10 @@ async def create_join_token(call: Call) -> Response:
 
 
 async def delete_join_token(call: Call) -> Response:
-    """Revoke a join token. Nodes that have joined with it stay."""
+    """Revoke a join token.
+
+    Nodes that have already joined with it remain in the cluster.
+    """
     token_id = call.path["token_id"]
     await call.propose(DeleteJoinToken(token_id))
     return Response(Message(id=token_id, message="Join token revoked"))

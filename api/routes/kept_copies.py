@@ -1,4 +1,8 @@
-"""Kept copies of volumes' data: list, read, restore and delete them, and recover the files that only they have."""
+"""API routes for retained volume data, which the API calls kept copies.
+
+A kept copy is an earlier version of a volume's data that a node retains, for example after a failover or a restore.
+These routes list, download, restore and delete kept copies, and recover files that were never replicated.
+"""
 
 from __future__ import annotations
 
@@ -34,22 +38,22 @@ from runtime.volumes.kept.changes import ChangeKind
 
 
 class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The volume that gets a kept copy.
+    """A request to restore a kept copy (retained volume data) into a volume.
 
     Attributes:
-        volume: a name in the copy's namespace, by default that of the volume which had the data. A volume that does not
-            exist is created.
+        volume: the name of the target volume, in the copy's namespace. Defaults to the volume that the data came from.
+            The volume is created if it does not exist.
     """
 
     volume: Name | None = None
 
 
 class KeptFile(Struct, frozen=True, kw_only=True):
-    """A file, link or empty directory whose last change did not reach the replica that took over.
+    """A file, link or empty directory whose last change was not replicated before a failover.
 
     Attributes:
-        change: `missing` if only the kept copy has it, `modified` if the copy has another version, or `deleted`.
-        recoverable: whether it is missing, and neither a part of a database nor a lock file.
+        change: `missing` if only the kept copy has it, `modified` if the copy has a different version, or `deleted`.
+        recoverable: whether it can be copied back: it is `missing`, and is neither part of a database nor a lock file.
     """
 
     path: str
@@ -60,24 +64,33 @@ class KeptFile(Struct, frozen=True, kw_only=True):
 
 
 class KeptFileList(Struct, frozen=True):
-    """`files` has at most 5,000 of `total`: the recoverable ones first, then by path."""
+    """The unreplicated changes in a kept copy.
+
+    Attributes:
+        files: at most 5,000 changes, the recoverable ones first, then sorted by path.
+        total: the total number of changes.
+    """
 
     files: list[KeptFile]
     total: int
 
 
 class RecoverFilesBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The files to copy back.
+    """A request to copy files from a kept copy back into its volume.
 
     Attributes:
-        paths: files or directories, from the volume's root; by default all.
+        paths: files or directories, relative to the volume's root. Defaults to all.
     """
 
     paths: Annotated[list[str], Meta(max_length=5000)] = []
 
 
 class RecoveredFiles(Struct, frozen=True):
-    """`recovered` is the number of files that the volume has again."""
+    """The result of recovering files from a kept copy.
+
+    Attributes:
+        recovered: the number of files that were copied back into the volume.
+    """
 
     recovered: int
     message: str
@@ -95,7 +108,7 @@ KEPT_COPY = Noun(
 
 
 def _find(call: Call) -> KeptCopy:
-    """Raises NotFound."""
+    """Return the kept copy named in the request path. Raises NotFound."""
     return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
 
 
@@ -107,7 +120,10 @@ def _find_reachable(call: Call) -> KeptCopy:
 
 
 def _select(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelection]:
-    """Raises Conflict if the copy has no list of changes."""
+    """Return the kept copy named in the request path, and a selection of `paths` in it.
+
+    Raises Conflict if the copy has no list of unreplicated changes.
+    """
     copy = _find_reachable(call)
     if copy.comparison is None or copy.comparison.problem:
         raise Conflict(
@@ -143,7 +159,10 @@ async def fetch_kept_files(call: Call) -> Stream:
 
 
 async def recover_kept_files(call: Call) -> Response:
-    """Copy the files that only a kept copy has back into its volume, which may be in use. No file is replaced."""
+    """Recover missing files from a kept copy.
+
+    Files that exist only in the copy are copied back into its volume, which may be in use. No file is overwritten.
+    """
     body = await call.decode_body(RecoverFilesBody) if await call.has_body() else RecoverFilesBody()
     await confirm_writer(call, _find_reachable(call).volume)
     copy, selection = _select(call, body.paths)
@@ -164,7 +183,10 @@ async def backup(call: Call) -> Stream:
 
 
 async def restore(call: Call) -> Response:
-    """Restore a volume from a kept copy, on the copy's node. The volume's current data becomes a kept copy."""
+    """Restore a volume from a kept copy.
+
+    The volume is restored on the copy's node. Its current data is retained as a new kept copy.
+    """
     copy = _find(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
     name, before = body.volume or short(copy.volume), call.state.kept_copies

@@ -1,4 +1,4 @@
-"""Replaces the keys and tokens that a removed machine knows."""
+"""Locks a removed node out of the cluster by rotating the keys and join tokens that it knows."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from consensus.log.features import GUARDED_BACKUPS
 
 
 async def lock_out(call: Call, node_id: str) -> None:
-    """Replace all that the removed node `node_id` could use to join, to read gossip and secrets, or to sign logins.
+    """Rotate the credentials that the removed node `node_id` knows.
+
+    These are the join tokens, the keys that encrypt gossip and secrets, and the key that signs login tokens.
 
     A step that fails does not stop the others, and all of them can be repeated.
 
@@ -23,14 +25,15 @@ async def lock_out(call: Call, node_id: str) -> None:
     if call.state.backup_policy is not None and call.state.feature_level >= GUARDED_BACKUPS:
         # Otherwise the leader would upload the new keys to a repository that the machine can read.
         await call.follow_up().propose(MarkRepositoryExposed(node_id))
-    # Joining comes first, or the machine could fetch the new keys. Logins come last, since the client's own ends.
-    # The machine may still receive the log, so the final join token and key of logins are sealed with the new key.
+    # The join token is rotated first, or the machine could rejoin and fetch the new keys. The login key is rotated
+    # last, because that ends the caller's own session. The machine may still receive the Raft log, so the final join
+    # token and the login key are encrypted with the new key.
     steps: dict[str, Callable[[], Awaitable[object]]] = {
         "the join token": lambda: _replace_join_tokens(call, node_id),
         "the gossip key": call.deps.gossip_keys.rotate,
         "the key of the secrets": call.deps.rotate_member_key,
         "the interim join token": lambda: call.follow_up().propose(plan_rotation(call)),
-        # The old key verifies nothing from now on, because the machine can sign a token for any user with it.
+        # The old key gets no grace period, because the machine can use it to sign a token for any user.
         "the key of logins": lambda: replace_token_key(call.follow_up(), previous_until_s=0.0),
     }
     failures: dict[str, ApiError] = {}
@@ -47,9 +50,9 @@ async def lock_out(call: Call, node_id: str) -> None:
 
 
 async def _replace_join_tokens(call: Call, node_id: str) -> None:
-    """Replace the join token, and revoke those that the machine has used.
+    """Rotate the cluster's join token, and revoke the additional tokens that the removed node has used.
 
-    Tokens that the machine has not used stay, such as those of cloud machines that are starting.
+    Other tokens stay valid, such as those of cloud machines that are still booting.
     """
     used = sorted(token.id for token in call.state.join_tokens.values() if node_id in token.used_by)
     await call.follow_up().propose(Batch(commands=[plan_rotation(call), *map(DeleteJoinToken, used)]))

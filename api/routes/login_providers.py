@@ -1,4 +1,7 @@
-"""The OpenID Connect providers at which people log in. The logins themselves are in single_sign_on.py."""
+"""API routes to manage OpenID Connect providers for single sign-on.
+
+The login flow itself is in single_sign_on.py.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,12 @@ LOGIN_PROVIDER = replace(
 
 
 async def _check(call: Call, provider: LoginProvider) -> None:
-    """Raises PermissionDenied, and Conflict during an upgrade."""
-    # A provider fills any group, and is sent any secret that it names.
+    """Check that the caller may configure a login provider, and that all nodes support it.
+
+    Raises PermissionDenied, or Conflict during an upgrade.
+    """
+    # This needs an admin's permissions: a provider can add users to any group, and receives any secret that its
+    # configuration names.
     delegation.authorise_grant(call, grants.of_roles(call.state, [Role.ADMIN]), what="a login provider")
     if call.state.feature_level < (level := get_row_table(LoginProvider).level):
         raise translate_refusal(refuse_level(call.state.feature_level, level))

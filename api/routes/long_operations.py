@@ -1,4 +1,4 @@
-"""The long operations that are in progress, and what they wait for."""
+"""The API route that lists long-running operations, such as deploys and restores, and what blocks them."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _SHOWN = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP, Acti
 
 
 class LongOperation(Struct, frozen=True, kw_only=True):
-    """An operation that may keep others waiting, or that waits for another.
+    """A long-running operation that is in progress, or is blocked by another operation.
 
     Attributes:
         namespace: null for operations on nodes and on the cluster.
-        title: such as ``the migration migrate``.
-        message: a sentence with the command that ends it, or that ends what it waits for.
+        title: a short description, such as ``the migration migrate``.
+        message: a sentence that names the command to stop this operation, or to stop the operation that blocks it.
     """
 
     namespace: str | None
@@ -36,7 +36,10 @@ class LongOperation(Struct, frozen=True, kw_only=True):
 
 
 async def list_long_operations(call: Call) -> Response:
-    """List the deploys, migrations, restores, upgrades and moves in progress, and what waits for them."""
+    """List long-running operations.
+
+    These are the deploys, migrations, restores, upgrades and moves in progress, and the operations that wait for them.
+    """
     state = call.state
     stacks = sorted(filter(call.reach.holds, waits.list_busy_stacks(state)))
     items = [each for stack in stacks for each in _list_of_stack(state, stack, call.now_s)]

@@ -1,4 +1,4 @@
-"""Kubernetes manifests: apply, delete."""
+"""API routes to apply and delete Kubernetes manifests, which are translated into Hivemind resources."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ from consensus.rights.access import Access
 
 
 class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Kubernetes objects.
+    """A request to apply Kubernetes manifests.
 
     Attributes:
-        objects: what the YAML documents of manifests contain.
-        namespace: the namespace of all objects; by default the one that they name.
+        objects: the parsed YAML documents of the manifests.
+        namespace: the namespace of all objects. Defaults to the namespace in their metadata.
         dry_run: whether to return the changes without making them.
-        stage, atomic, timeout: as for the deploy of a stack. Only the runs of a stack from git have them.
+        stage, atomic, timeout: the same as in a stack deploy. Only used when a stack is deployed from git.
     """
 
     objects: list[dict[str, Any]]
@@ -55,11 +55,11 @@ class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class ManifestsAnswer(Struct, frozen=True, kw_only=True):
-    """The changes.
+    """The result of applying Kubernetes manifests.
 
     Attributes:
-        warnings: what the objects do otherwise than on Kubernetes.
-        deferred, checkpoint, deploy: as in the response to a stack deploy.
+        warnings: the ways in which the objects behave differently than on Kubernetes.
+        deferred, checkpoint, deploy: the same as in the response to a stack deploy.
     """
 
     namespace: str
@@ -72,9 +72,10 @@ class ManifestsAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def apply_manifests(call: Call) -> Response:
-    """Create or update the apps, jobs, volumes, secrets and config files that Kubernetes manifests describe.
+    """Apply Kubernetes manifests.
 
-    All objects change together, or none does. Updates of apps then proceed by their strategies.
+    Creates or updates the apps, jobs, volumes, secrets and config files that they describe, in one atomic change. Each
+    app is then rolled out according to its update strategy.
     """
     body = await call.decode_body(ManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
@@ -88,8 +89,8 @@ async def apply_manifests(call: Call) -> Response:
 
 async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submission: Submission) -> Response:
     state = call.state
-    # A stack from git is all that its files describe, so nothing stays of earlier files. It takes over what
-    # was applied by hand, before the move to git or as a quick repair.
+    # A stack deployed from git consists of exactly what its current files describe, so objects from earlier files are
+    # pruned. It also adopts objects that were applied manually, before the move to git or as a hotfix.
     owner = None if call.identity.run is None else Owner(LABEL, namespace, adopts=True)
 
     def translate(objects: Sequence[Any]) -> Wanted:
@@ -99,7 +100,7 @@ async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submissio
         )
 
     values = select_secret_values(call, namespace, body.objects, list_secret_variables(call, namespace))
-    # In a thread, because large manifests take longer than the event loop may be held.
+    # Translate in a thread, because large manifests would block the event loop for too long.
     wanted = await trio.to_thread.run_sync(translate_filled, body.objects, values, translate)
     if not (wanted.refusals or wanted.apps or wanted.jobs or wanted.volumes or wanted.secrets or wanted.configs):
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
@@ -127,12 +128,12 @@ async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submissio
 
 
 class UnwantedManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Kubernetes objects.
+    """A request to delete the resources that Kubernetes manifests describe.
 
     Attributes:
-        objects: what the YAML documents of manifests contain.
-        namespace: the namespace of all objects; by default the one that they name.
-        volumes: whether to delete the volumes, too, with their data.
+        objects: the parsed YAML documents of the manifests.
+        namespace: the namespace of all objects. Defaults to the namespace in their metadata.
+        volumes: whether to also delete the volumes and their data.
     """
 
     objects: list[dict[str, Any]]
@@ -141,7 +142,11 @@ class UnwantedManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
 
 class UnwantedManifestsAnswer(Struct, frozen=True, kw_only=True):
-    """`objects`: those that existed."""
+    """The result of deleting the resources that Kubernetes manifests describe.
+
+    Attributes:
+        objects: the affected resources. Resources that did not exist are omitted.
+    """
 
     namespace: str
     message: str
@@ -182,7 +187,7 @@ async def _delete_once(call: Call, namespace: str, body: UnwantedManifestsBody) 
 
 
 def _namespace(objects: list[dict[str, Any]]) -> str:
-    """The namespace that the objects name. Raises InvalidRequest if they name several."""
+    """Return the namespace in the objects' metadata, or the default. Raises InvalidRequest if they differ."""
     metadata = map(read_metadata, flatten_lists(objects))
     named = {each.namespace for each in metadata if each is not None and each.namespace}
     if len(named) > 1:

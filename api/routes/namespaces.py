@@ -1,4 +1,7 @@
-"""Namespaces: list. They have no table, because a namespace exists while it contains a row."""
+"""The API route that lists namespaces.
+
+Namespaces are not stored in a table: a namespace exists as long as it contains at least one resource.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Network policies: which containers may talk to whom."""
+"""API routes for network policies, which restrict network traffic to and from containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What a client asks before it creates a stack: whether the name is free, and what a repository holds."""
+"""API routes that clients call before creating a stack (a group of resources deployed together).
+
+They check whether the stack's name is available, and preview what a git repository would deploy.
+"""
 
 from __future__ import annotations
 
@@ -51,12 +54,12 @@ _MAX_READERS = 2
 
 
 class StackNameAnswer(Struct, frozen=True, kw_only=True):
-    """Whether a name is free for a new stack.
+    """Whether a name is available for a new stack, and which stack features the cluster supports.
 
     Attributes:
-        domain: an unused name below the setting `domains.base`; null without that setting.
-        has_settings: false until all nodes have version 0.7.0.
-        has_build_settings: false until all nodes have version 0.8.0.
+        domain: a suggested unused subdomain of the `domains.base` setting, or null if that is not set.
+        has_settings: whether stack settings are supported. False until all nodes run version 0.7.0.
+        has_build_settings: whether build settings are supported. False until all nodes run version 0.8.0.
     """
 
     is_taken: bool
@@ -66,7 +69,7 @@ class StackNameAnswer(Struct, frozen=True, kw_only=True):
 
 
 class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
-    """What a deploy from a repository would do. `branches` are the first 200."""
+    """A preview of a deploy from a git repository. `branches` lists at most the first 200 branches."""
 
     branch: str
     branches: list[str]
@@ -75,7 +78,7 @@ class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
 
 
 async def check_stack_name(call: Call) -> Response:
-    """Check whether a name is free for a new stack, and get the domain that the cluster offers it."""
+    """Check whether a stack name is available, and get a suggested domain."""
     name, state = parse_stack_name(call.path["stack_name"]), call.state
     if not (call.reach.holds(name) or call.identity.reach(get_read_need("apps")).holds(name)):
         raise NotFound(f"there is no namespace {name!r} that you can deploy to; a stack has the name of its namespace")
@@ -96,9 +99,10 @@ async def check_stack_name(call: Call) -> Response:
 
 
 async def inspect_repository(call: Call) -> Response:
-    """Read a git repository, and get its branch, build method, ports and missing variables. Nothing is stored.
+    """Preview a deploy from a git repository.
 
-    It needs the permissions of a deploy from git. Submodules and Git LFS files are not read.
+    Returns the branch, build method, ports and missing variables. Nothing is stored. Requires the same permissions as a
+    deploy from git. Submodules and Git LFS files are not fetched.
     """
     body = await call.decode_body(RepositoryInspectionBody)
     name = parse_stack_name(call.path["stack_name"])
@@ -112,7 +116,7 @@ async def inspect_repository(call: Call) -> Response:
         kind = await _find_method(call, name) if build.build_method is None else "dockerfile"
     login = "" if body.repository_secret is None else _read_login(call, name, body.repository_secret)
     host_keys = parse_host_keys(body.host_key) if body.host_key else []
-    # Each checkout takes disk space.
+    # Limit concurrent inspections, because each checkout takes disk space.
     _READERS.set(readers := _READERS.get(trio.Semaphore(_MAX_READERS)))
     with trio.move_on_after(_TIMEOUT_S):
         async with readers:
@@ -147,7 +151,10 @@ async def inspect_repository(call: Call) -> Response:
 
 
 async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | None:
-    """Return `main` if the repository has it, and otherwise its default branch; None if it cannot be read now."""
+    """Return `main` if the repository has that branch, and otherwise its default branch.
+
+    Returns None if the repository cannot be read right now.
+    """
     with trio.move_on_after(_BRANCH_TIMEOUT_S):
         try:
             for need in (_DEPLOY, SEE_ENV):
@@ -156,14 +163,17 @@ async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | Non
             host_keys = parse_host_keys(spec.build_config.host_key) if spec.build_config.host_key else []
             default, branches = await call.deps.list_branches(spec.repository_url, login, host_keys)
         except (CheckoutFailed, OSError, InvalidRequest, PermissionDenied, Unavailable):
-            # Saving the source, or its first run, reports the same error.
+            # The error is reported later, when the git source is saved or first deployed.
             return None
         return "main" if "main" in branches else default
     return None
 
 
 async def _find_method(call: Call, stack: str) -> StackFormat:
-    """Return the build method that the stack's runs keep; `auto` if they detect it. Raises Unavailable."""
+    """Return the build method that the stack already uses, or `auto` if each deploy detects it.
+
+    Raises Unavailable.
+    """
     stored = StoredMethods(call.state, stack, load_settings(call, stack), call.deps.secret_values.open)
     try:
         return await trio.to_thread.run_sync(stored.find_current) or "auto"
@@ -172,7 +182,7 @@ async def _find_method(call: Call, stack: str) -> StackFormat:
 
 
 def _read_login(call: Call, stack: str, secret: str) -> str:
-    # Whoever names the server could read the secret there.
+    # The caller chooses the git server that receives the secret, so they need permission to read it.
     call.identity.authorise_in(get_read_need("secrets"), stack)
     if (row := find_secret(call.state, stack, secret)) is None:
         raise InvalidRequest(f"repository_secret: namespace {stack!r} has no secret {secret!r}")
@@ -185,15 +195,18 @@ def _read_login(call: Call, stack: str, secret: str) -> str:
 
 
 async def _trust(_host_key: str) -> None:
-    """The first run of the stack pins the key."""
+    """Accept an SSH host key without storing it. The stack's first deploy pins the key."""
 
 
 async def _ignore(_line: str) -> None:
-    """Only the last error of git is shown."""
+    """Discard a line of git's output. Only git's final error is reported."""
 
 
 async def _check_out(repository: Repository, branch: str, folder: Path) -> tuple[str, str]:
-    """Return the commit's hash and message. Raises CheckoutFailed."""
+    """Check out `branch` into `folder`, and return the commit's hash and message.
+
+    Raises CheckoutFailed, also if the checkout exceeds `_MAX_CHECKOUT_BYTES`.
+    """
     failure = CheckoutFailed(f"it is larger than {_MAX_CHECKOUT_BYTES >> 30} GiB; {_TOO_LARGE}")
 
     async def watch_size(scope: trio.CancelScope) -> None:
@@ -217,7 +230,7 @@ def _measure(folder: Path) -> int:
     total = 0
     for place, _, names in os.walk(folder):
         for name in names:
-            # Git renames its temporary files meanwhile.
+            # Git may rename its temporary files during the scan.
             with suppress(FileNotFoundError):
                 total += Path(place, name).lstat().st_blocks * 512
     return total

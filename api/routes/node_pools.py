@@ -1,4 +1,4 @@
-"""Node pools: groups of cloud machines whose number follows what containers need."""
+"""API routes for node pools: groups of cloud machines that autoscale with the demand of containers."""
 
 from __future__ import annotations
 
@@ -39,13 +39,16 @@ NODE_POOL = replace(
 
 
 async def _possible(call: Call, pool: NodePool) -> None:
-    """Raises NotFound and InvalidRequest if the provider would not create such machines."""
+    """Check that the cloud provider can create the pool's machines within the pool's cost limit.
+
+    Raises NotFound or InvalidRequest.
+    """
     if pool.provider not in call.state.cloud_providers:
         known = ", ".join(sorted(call.state.cloud_providers)) or "none"
         raise NotFound(f"there is no cloud provider {pool.provider!r}; there are: {known}")
     old = call.state.node_pools.get(pool.name)
     if old and _checked(old) == _checked(pool):
-        # The bounds can be changed while the provider does not answer.
+        # Skip the provider's check, so that the pool's size limits can be changed while the provider is unreachable.
         return
     try:
         needs_price = pool.monthly_cost_limit is not None and pool.hourly_price is None

@@ -1,4 +1,4 @@
-"""Nodes: list, drain, label and remove them."""
+"""API routes to list, drain, label and remove nodes."""
 
 from __future__ import annotations
 
@@ -37,31 +37,35 @@ class MaintenanceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class LockOutBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`force`: remove the node even if it has containers. The body may be left out."""
+    """An optional request body for removing a node and rotating the keys that it knows.
+
+    Attributes:
+        force: whether to remove the node even if it has containers.
+    """
 
     force: bool = False
 
 
 class LabelsBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The new labels, which replace those that users have set. `taints`, if given, replace all taints."""
+    """A request to replace a node's user-defined labels. `taints`, if given, replaces all its taints."""
 
     labels: dict[str, str] = field(default_factory=dict)
     taints: list[Taint] | None = None
 
 
 class TaintName(Struct, frozen=True, forbid_unknown_fields=True):
-    """The taints of a key. Without `effect`, those with any effect."""
+    """A selector for the taints with a given key. If `effect` is omitted, it matches any effect."""
 
     key: str
     effect: str = ""
 
 
 class LabelChangesBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A change of single labels and taints.
+    """A request to change individual labels and taints of a node.
 
     Attributes:
-        labels: the labels to set; null removes a label.
-        remove_taints: the taints to remove, whatever their value; without `effect`, those with any effect.
+        labels: the labels to set. A null value removes the label.
+        remove_taints: the taints to remove, regardless of their value. An entry without `effect` matches any effect.
     """
 
     labels: dict[str, str | None] = field(default_factory=dict)
@@ -70,7 +74,7 @@ class LabelChangesBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def find(call: Call) -> Node:
-    """The node that the path names. Raises NotFound."""
+    """Return the node named in the request path. Raises NotFound."""
     return call.require_row(call.state.nodes, "node_id", "node")
 
 
@@ -133,7 +137,10 @@ async def change_labels(call: Call) -> Response:
 
 
 async def remove_node(call: Call) -> Response:
-    """Remove a node from the cluster. With `force`, even if it has containers or writes replicated volumes."""
+    """Remove a node from the cluster.
+
+    With `force`, the node is removed even if it has containers or is the writer of replicated volumes.
+    """
     node_id = call.path["node_id"]
     await call.propose(RemoveNode(node_id=node_id, force=call.query.boolean("force")))
     message = (
@@ -144,7 +151,11 @@ async def remove_node(call: Call) -> Response:
 
 
 async def lock_out_node(call: Call) -> Response:
-    """Remove a node if it is still a member, and rotate the join token and the keys it knows. All sessions end."""
+    """Remove a node and rotate the credentials that it knows.
+
+    The node may already have been removed. The join token and the keys for gossip, secrets and logins are rotated,
+    which ends all sessions.
+    """
     node_id = call.path["node_id"]
     body = await call.decode_body(LockOutBody) if await call.has_body() else LockOutBody()
     call.identity.authorise(_ROTATE)
@@ -168,7 +179,10 @@ async def lock_out_node(call: Call) -> Response:
 
 
 async def leave(call: Call) -> Response:
-    """Make a node leave the cluster. Its containers and replicated volumes move, and its daemon stops."""
+    """Drain a node and make it leave the cluster.
+
+    Its containers and replicated volumes move to other nodes, and then its daemon stops.
+    """
     node = find(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()

@@ -1,4 +1,4 @@
-"""The modules of `routes/` in the order of the OpenAPI document, and their nouns."""
+"""The registry of all API route modules, in OpenAPI document order, and the resource types they declare."""
 
 from __future__ import annotations
 
@@ -90,7 +90,8 @@ from api.routes import (
 
 MODULES = (
     apps,
-    # Before the stacks, which list jobs: clients have a type in the module of the first route that uses it.
+    # `jobs` precedes `stacks`, whose responses include jobs, because the client generator defines each type in the
+    # module of the first route that uses it.
     jobs,
     stacks,
     restores,
@@ -173,5 +174,5 @@ MODULES = (
     single_sign_on,
     audit,
 )
-"""Add a new noun here. REST, GraphQL, the clients and the CLI then include it."""
+"""All resource types. A type registered here appears in the REST API, GraphQL, the clients and the CLI."""
 NOUNS: tuple[Noun, ...] = tuple(noun for module in MODULES for noun in getattr(module, "NOUNS", ()))

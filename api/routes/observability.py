@@ -1,4 +1,4 @@
-"""Exports to other systems: metrics at a port of their own, traces and logs."""
+"""API routes to configure the export of metrics, traces and logs to external monitoring systems."""
 
 from __future__ import annotations
 
@@ -30,11 +30,13 @@ from consensus.store.state import State
 
 
 class MetricsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How every node serves its metrics, without a login. What is left out stays.
+    """A request to configure the unauthenticated metrics endpoint of every node.
+
+    Omitted fields are left unchanged.
 
     Attributes:
-        port: 0 ends it.
-        collectors: the groups of metrics; an empty list means all.
+        port: the port to listen on. 0 disables the endpoint.
+        collectors: the groups of metrics to serve. An empty list means all.
     """
 
     port: Annotated[int, Meta(ge=0, le=65535)] | UnsetType = UNSET
@@ -43,7 +45,11 @@ class MetricsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class MetricsExport(Struct, frozen=True, kw_only=True):
-    """`port`: 0 if the metrics have no separate port."""
+    """The settings of the unauthenticated metrics endpoint.
+
+    Attributes:
+        port: 0 if the endpoint is disabled.
+    """
 
     port: int
     path: str
@@ -55,12 +61,15 @@ class MetricsAnswer(MetricsExport, frozen=True, kw_only=True):
 
 
 class TracingBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where every node sends traces of requests that change something. What is left out stays.
+    """A request to configure where every node sends the traces of write requests.
+
+    Omitted fields are left unchanged.
 
     Attributes:
         endpoint: the URL of Jaeger (`/api/traces`) or of an OTLP receiver.
-        sample_rate: the share of requests that are traced, if the client does not decide it by a `traceparent` header.
-        secret: the name of the secret with the login: `user:password`, a token, or a whole `Authorization` header.
+        sample_rate: the fraction of requests to trace, unless the client decides with a `traceparent` header.
+        secret: the name of the secret with the credentials: `user:password`, a token, or a complete `Authorization`
+            header.
     """
 
     endpoint: str | UnsetType = UNSET
@@ -70,7 +79,11 @@ class TracingBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class TracingExport(Struct, frozen=True, kw_only=True):
-    """`endpoint`: empty if no traces are sent."""
+    """The settings of the trace export.
+
+    Attributes:
+        endpoint: empty if the export is disabled.
+    """
 
     endpoint: str
     service_name: str
@@ -83,15 +96,18 @@ class TracingAnswer(TracingExport, frozen=True, kw_only=True):
 
 
 class LoggingBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where every node sends the logs of its containers, and its own. What is left out stays.
+    """A request to configure where every node sends its container logs and daemon logs.
+
+    Omitted fields are left unchanged.
 
     Attributes:
         endpoint: the URL of Elasticsearch, Loki (`/loki/api/v1/push`) or an OTLP receiver (`/v1/logs`), or
-            `syslog://HOST:PORT`, also with `syslog+tcp` and `syslog+tls`.
-        index: the index in Elasticsearch; in other targets the name of the source.
-        level: the lowest level of the nodes' own lines.
-        secret: the name of the secret with the login: `user:password`, a token, or a whole `Authorization` header.
-        tenant_id: the tenant in Loki, which is sent in the header `X-Scope-OrgID`.
+            `syslog://HOST:PORT`. The schemes `syslog+tcp` and `syslog+tls` are also supported.
+        index: the Elasticsearch index. Other backends use it as the name of the log source.
+        level: the minimum level of the daemon's log lines to export.
+        secret: the name of the secret with the credentials: `user:password`, a token, or a complete `Authorization`
+            header.
+        tenant_id: the Loki tenant, which is sent in the `X-Scope-OrgID` header.
     """
 
     endpoint: str | UnsetType = UNSET
@@ -102,7 +118,11 @@ class LoggingBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class LoggingExport(Struct, frozen=True, kw_only=True):
-    """`endpoint`: empty if no logs are sent."""
+    """The settings of the log export.
+
+    Attributes:
+        endpoint: empty if the export is disabled.
+    """
 
     endpoint: str
     index: str
@@ -116,20 +136,24 @@ class LoggingAnswer(LoggingExport, frozen=True, kw_only=True):
 
 
 class ExportTest(Struct, frozen=True):
-    """`taken`: whether the target has taken a test item. Otherwise `message` has the reason."""
+    """The result of sending a test span or log line to the configured backend.
+
+    Attributes:
+        taken: whether the backend accepted it. If not, `message` gives the reason.
+    """
 
     taken: bool
     message: str
 
 
 class NodeExport(Struct, frozen=True, kw_only=True):
-    """An export of one node.
+    """The status of one export (metrics, traces or logs) on one node.
 
     Attributes:
-        name: such as `metrics`.
-        message: the reason if it fails, otherwise details.
-        sent: how many items the other system has taken since the daemon started.
-        dropped: how many were lost.
+        name: the name of the export, such as `metrics`.
+        message: the error if the export is failing, and otherwise details about it.
+        sent: the number of items that the backend has accepted since the daemon started.
+        dropped: the number of items that were lost.
     """
 
     node_id: str
@@ -141,7 +165,11 @@ class NodeExport(Struct, frozen=True, kw_only=True):
 
 
 class ObservabilityAnswer(Struct, frozen=True, kw_only=True):
-    """The exports and their state on each node. `problems`: nodes that did not respond."""
+    """The settings of all exports, and their status on each node.
+
+    Attributes:
+        problems: the nodes that did not respond.
+    """
 
     metrics: MetricsExport
     tracing: TracingExport
@@ -187,7 +215,10 @@ async def end_metrics(call: Call) -> Response:
 
 
 async def configure_tracing(call: Call) -> Response:
-    """Export the traces of requests, including the containers that they start."""
+    """Configure the export of request traces.
+
+    A trace includes the containers that the request starts.
+    """
     body = await call.decode_body(TracingBody, answer=TracingAnswer)
     if not (body.endpoint or _tracing(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://jaeger:14268/api/traces")
@@ -264,12 +295,16 @@ def _metrics(state: State) -> MetricsExport:
 
 
 def _given(body: Struct) -> dict[str, Any]:
-    """The fields that the client sent."""
+    """Return the fields that the client set in `body`."""
     return {name: value for name, value in structs.asdict(body).items() if value is not UNSET}
 
 
 def _keys(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
-    """`changes` as settings. Raises InvalidRequest, so that a login in a URL never enters the log of the cluster."""
+    """Validate `changes`, and return them as cluster settings with keys in `section`.
+
+    Raises InvalidRequest. Validating before the proposal keeps credentials that are embedded in a URL out of the Raft
+    log.
+    """
     settings: dict[str, Value | None] = {}
     for name, value in changes.items():
         key = f"{section}.{name}"
@@ -281,7 +316,7 @@ def _keys(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]
 
 
 async def _end(call: Call, section: str) -> Response:
-    # The state machine refuses settings that some nodes do not know yet.
+    # Reset only the settings that all nodes support, because the state machine rejects the others.
     known = (key for key, kind in kinds().items() if kind.level <= call.state.feature_level)
     await call.propose(ChangeSettings({key: None for key in known if key.startswith(f"{section}.")}))
     return Response(Message(name=section, message=f"Export of {section} ended"))

@@ -1,4 +1,4 @@
-"""The overlay network: get, extend and encrypt it."""
+"""API routes for the overlay network between containers: view it, add address ranges and set encryption."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ async def add_range(call: Call) -> Response:
 
 
 def _refuse_node_addresses(state: State, text: str) -> None:
-    """Raises InvalidRequest if a range contains the address of a node.
+    """Raise InvalidRequest if the address range `text` contains the address of a node.
 
-    A subnet for containers in that range could make the node unreachable for others, and ranges cannot be removed.
+    A container subnet in that range could make the node unreachable, and ranges cannot be removed once added.
     """
     for node in state.nodes.values():
         try:

@@ -1,4 +1,8 @@
-"""The owners of objects that act without a request: list them, adopt an object, and grant it power over nodes."""
+"""API routes for the owners of automations, such as pipelines, scheduled jobs and backup schedules.
+
+An automation runs unattended, with the permissions of the user who owns it. These routes list the owners, transfer
+ownership, and grant node access (permission to run with privileges on the host).
+"""
 
 from __future__ import annotations
 
@@ -44,12 +48,13 @@ _WHAT_ACTS = {"job": "schedule", "image-updates": "image_updates", "export": "en
 
 
 class OwnerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A new owner, or a change of the power over nodes. Without either, you become the owner.
+    """A request to change an automation's owner or node access. If both are omitted, you become the owner.
 
     Attributes:
-        owner: the user for whom the object acts from now on. Naming another user needs permission ``users:update``.
-        node_power: true grants the object your power over nodes, and false takes that power from a pipeline. An
-            object without a working owner also becomes yours.
+        owner: the user on whose behalf the automation runs from now on. Naming another user requires the permission
+            ``users:update``.
+        node_power: true grants the automation your node access (privileges on the host), and false revokes it from a
+            pipeline. If the automation has no valid owner, you also become its owner.
     """
 
     owner: Annotated[str, Meta(min_length=1, max_length=255)] | None = None
@@ -57,16 +62,21 @@ class OwnerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
 
 class OwnerAnswer(OwnedItem, frozen=True, kw_only=True):
-    """The object with its new owner. `warnings`: if it has node access, who else can change what it runs."""
+    """An automation after a change of its owner or node access.
+
+    Attributes:
+        warnings: if the automation has node access, who else can influence what it runs.
+    """
 
     message: str
     warnings: list[str]
 
 
 async def list_owned(call: Call) -> Response:
-    """List the automations with their owners: pipelines, schedules, image updates, alert receivers and exports.
+    """List automations and their owners.
 
-    The filter `owner` also finds the objects for which that user has chosen a destination or granted node access.
+    Automations are pipelines, schedules, image updates, alert receivers and exports. The `owner` filter also matches
+    automations for which that user chose a destination or granted node access.
     """
     state, now_s = call.state, call.now_s
     reaches = {kind: call.identity.reach(need) for kind, need in _READ_NEEDS.items()}
@@ -118,14 +128,17 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
 
 
 def _find_kept_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
-    """Return the present owner if the request is only about power over nodes, and if that owner can go on."""
+    """Return the current owner if the request only changes node access and that owner is still valid."""
     if known is None or body.owner is not None or body.node_power is None:
         return None
     return None if owners.find_owner_fault(call.state, delegate, known, call.now_s) else known.owner
 
 
 def _choose_owner(call: Call, name: str | None, client: Person) -> Person:
-    """Raises PermissionDenied, InvalidRequest."""
+    """Return the new owner: the user `name`, or the caller by default.
+
+    Raises PermissionDenied or InvalidRequest.
+    """
     if name in (None, client.user_id):
         return client
     call.identity.authorise(Need(Access.ADMIN, "users:update"))
@@ -133,7 +146,10 @@ def _choose_owner(call: Call, name: str | None, client: Person) -> Person:
 
 
 def authorise_heir(call: Call, name: str, *, field: str) -> str:
-    """Return the id of a user in whose name the client may let things act. Raises InvalidRequest, PermissionDenied."""
+    """Check that the caller may make the user `name` an owner of automations, and return that user's ID.
+
+    Raises InvalidRequest or PermissionDenied.
+    """
     user = call.state.users.get(name)
     if user is None:
         raise InvalidRequest(f"{field}: expected the name of a user, got {name[:80]!r}")
@@ -142,9 +158,9 @@ def authorise_heir(call: Call, name: str, *, field: str) -> str:
 
 
 def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
-    """Return what the deletion of a user does to each object that acts for them.
+    """Describe how deleting a user affects each automation that runs on their behalf.
 
-    Raises Conflict if `heir` lacks the rights for one of them.
+    Raises Conflict if `heir`, the new owner, lacks the permissions for one of the automations.
     """
     if call.state.feature_level < OWNERS:
         return []
@@ -163,7 +179,10 @@ def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
 def _choose_power(
     call: Call, delegate: Delegate, known: Ownership | None, wanted: bool | None, client: Person
 ) -> NodePower | None:
-    """Return the object's power over nodes after the request. Raises PermissionDenied, InvalidRequest."""
+    """Return the node access that the automation will have after the request.
+
+    Raises PermissionDenied or InvalidRequest.
+    """
     is_powerful = owners.is_powerful(delegate, known)
     if (wanted or is_powerful) and not call.author.may_change_nodes:
         raise PermissionDenied(f"node_power: node access needs permission {PERMISSION}")
@@ -183,7 +202,7 @@ def _find_author_rights(state: State, owner: Person) -> AuthorRights:
 
 
 def _list_influences(state: State, delegate: Delegate) -> Iterator[str]:
-    """Yield who can change what an object with power over nodes runs, besides the users who have that power."""
+    """Yield warnings about users without node access who can influence what a privileged automation runs."""
     if delegate.kind == "backup-schedule":
         return
     if delegate.kind == "pipeline":

@@ -1,4 +1,4 @@
-"""Pipelines: create, trigger and delete them; their runs and logs."""
+"""API routes for CI/CD pipelines, their runs, run logs and push webhooks."""
 
 from __future__ import annotations
 
@@ -71,21 +71,22 @@ from runtime.pipelines.poller import POLL_ONCE, choose_poller
 
 
 class PipelineBody(PipelineSpec, frozen=True, kw_only=True):
-    """A new pipeline.
+    """The request to create or update a CI/CD pipeline.
 
     Attributes:
-        repository_url: of a git repository, such as ``https://github.com/user/repo`` or ``git@host:user/repo``.
+        repository_url: the URL of a git repository, such as ``https://github.com/user/repo`` or ``git@host:user/repo``.
         repository_secret: the name of a secret with an access token, ``user:password``, or a private SSH key.
-        poll_interval: how often to look for a new commit or tag, such as ``5m``; by default never.
-        trigger_config: what begins a run; by default all pushes to the branch.
-        steps: commands in containers, in this order. `build_command` and `test_command` are the short form of two.
-        cache_config: directories that stay between runs.
-        run_config: how long a run may take, and how many are kept.
-        deployment_config: without it, nothing is deployed.
-        webhook_url: gets a POST request when a run begins and when it ends.
-        webhook_secret: the name of a secret that signs these requests, as GitHub signs webhooks.
-        status_config: the git server shows the status of each commit that is built; by default it does not.
-        stack_config: with it, the pipeline deploys the stack of its name from files in the repository.
+        poll_interval: how often to poll for a new commit or tag, such as ``5m``. By default, there is no polling.
+        trigger_config: the events that start a run. By default, every push to the branch does.
+        steps: the commands to run in containers, in order. `build_command` and `test_command` are shorthand for a build
+            step and a test step.
+        cache_config: the directories to cache between runs.
+        run_config: the timeout of a run, and the number of runs to retain.
+        deployment_config: how to deploy the result. If omitted, nothing is deployed.
+        webhook_url: a URL that receives a POST request when a run starts and when it ends.
+        webhook_secret: the name of the secret that signs those requests, in the same way as GitHub signs webhooks.
+        status_config: reports the status of each built commit to the git server. By default, no status is reported.
+        stack_config: if set, the pipeline deploys the stack with the same name from files in the repository.
     """
 
     name: Reference
@@ -93,7 +94,7 @@ class PipelineBody(PipelineSpec, frozen=True, kw_only=True):
 
 
 class PipelineAnswer(Struct, frozen=True, omit_defaults=True):
-    """A new pipeline. `warnings`: why it cannot run yet."""
+    """The response to creating a pipeline. `warnings` explains why the pipeline cannot run yet."""
 
     id: str
     name: str
@@ -102,13 +103,13 @@ class PipelineAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 class TriggerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The run to start. The body may be left out. `tag`: by default, the newest commit is built."""
+    """The optional request body for starting a run. `tag` is the git tag to build instead of the newest commit."""
 
     tag: Annotated[str, Meta(max_length=255)] = ""
 
 
 class TriggerAnswer(Struct, frozen=True):
-    """The id of a new run."""
+    """The response to triggering a pipeline, with the ID of the new run."""
 
     pipeline_id: str
     run_id: str
@@ -116,11 +117,11 @@ class TriggerAnswer(Struct, frozen=True):
 
 
 class WebhookAnswer(Struct, frozen=True):
-    """The webhook of a pipeline.
+    """The push webhook of a pipeline.
 
     Attributes:
-        path: of its URL at any node.
-        secret: for the settings of the git server. It is not shown again.
+        path: the path of the webhook's URL. Any node serves it.
+        secret: the secret to enter in the git server's webhook settings. It is not shown again.
         signing_token: the same secret, in the format of a GitLab signing token.
     """
 
@@ -131,20 +132,20 @@ class WebhookAnswer(Struct, frozen=True):
 
 
 class PushAnswer(Struct, frozen=True):
-    """What a webhook has started. `run_id` is null if the event was ignored."""
+    """The response to a webhook delivery. `run_id` identifies the started run, or is null if the event was ignored."""
 
     run_id: str | None
     message: str
 
 
 class PipelineLogAnswer(Struct, frozen=True):
-    """Lines of the log of a run, each as ``step: text``.
+    """A chunk of a pipeline run's log. Each line has the form ``step: text``.
 
     Attributes:
-        next_offset: the value of `offset` for the lines that follow.
-        ended: whether the run has ended, so that a response without lines is the last one.
-        message: why the run failed, or what it waits for.
-        attempt: counts the nodes that the run was assigned to. Each starts a new log.
+        next_offset: the `offset` to pass to get the next chunk.
+        ended: whether the run has ended. If so, a response without lines marks the end of the log.
+        message: why the run failed, or what it is waiting for.
+        attempt: how many times the run has been assigned to a node. Each attempt starts a new log.
     """
 
     lines: list[str]
@@ -155,7 +156,10 @@ class PipelineLogAnswer(Struct, frozen=True):
 
 
 def _describe(context: ReadContext, key: str) -> PipelineDetail:
-    """Viewers get only the server of `webhook_url`, because its path or its query often is a token."""
+    """Return the details of a pipeline.
+
+    Read-only users see only the scheme and host of `webhook_url`, because its path or query often contains a token.
+    """
     row = context.state.pipelines[key]
     detail = pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
     if not detail.webhook_url or context.identity.reach(Need(Access.OPERATE, "apps:update")).holds(row.namespace):
@@ -199,12 +203,12 @@ def _run(call: Call) -> PipelineRun:
 
 
 def _spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
-    """Raises InvalidRequest, PermissionDenied."""
+    """Validate the request body and convert it to a pipeline spec. Raises InvalidRequest or PermissionDenied."""
     refuse_problems(body.problems())
     if is_ssh(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
         raise translate_refusal(refuse_level(call.state.feature_level, DEPLOY_KEYS))
     if body.secrets and call.identity.access < Access.VIEW:
-        # Whoever names the server or the commands could read the secrets there.
+        # A user who chooses the git server or the commands could use either to read the secrets.
         call.identity.authorise_in(get_read_need("secrets"), namespace)
     return PipelineSpec(**same_fields(PipelineSpec, body))
 
@@ -216,7 +220,10 @@ def _rights(call: Call) -> AuthorRights:
 
 
 def _owner(call: Call, spec: PipelineSpec) -> Person | None:
-    """Return the writer of a stack's spec: its owner at its creation, and below feature level 5 after each edit."""
+    """Return the requesting user as the owner of a stack pipeline, or None if the pipeline deploys no stack.
+
+    This user becomes the owner when the pipeline is created. Below feature level 5, every edit also replaces the owner.
+    """
     if spec.stack_config is None:
         return None
     return Person(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
@@ -246,7 +253,7 @@ async def _save(call: Call, namespace: str, command: CreatePipeline | UpdatePipe
 
 
 async def update(call: Call) -> Response:
-    """Replace the settings of a pipeline. Its webhook stays."""
+    """Replace the settings of a pipeline. Its webhook is unchanged."""
     known = call.require_row(call.state.pipelines, "id", "pipeline")
     body = await call.decode_body(PipelineBody, answer=PipelineDetail)
     if short(body.name) != short(known.name):
@@ -263,7 +270,10 @@ async def update(call: Call) -> Response:
 
 
 def _plan_view(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipeline:
-    """Return the command that shows the variables which the same batch stores in the stack's settings."""
+    """Return the command that copies a stack's variables into its pipeline, for display only.
+
+    The same batch stores these variables in the stack's settings.
+    """
     if known.spec.stack_config is None or body.stack_config is None:
         raise Conflict(f"pipeline {short(known.name)!r} no longer deploys a stack")
     call.depend_on("pipelines", known.name)
@@ -274,7 +284,7 @@ def _plan_view(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipelin
 
 
 def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
-    """Raise PermissionDenied if the runs of a stack may do something in its namespace that the client may not."""
+    """Raise PermissionDenied if a stack's pipeline has a permission in its namespace that the caller lacks."""
     if pipeline.spec.stack_config is None or call.state.feature_level < OWNERS:
         return
     try:
@@ -292,7 +302,7 @@ def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
 
 
 async def delete(call: Call) -> Response:
-    """Delete a pipeline with its runs. The app that it deployed stays."""
+    """Delete a pipeline and its runs. The app that it deployed is kept."""
     name = call.path["id"]
     known = call.state.pipelines.get(name)
     if known is None or known.spec.stack_config is None or call.writes_record:
@@ -342,7 +352,7 @@ async def cancel_pipeline_run(call: Call) -> Response:
 
 
 async def get_pipeline_run_log(call: Call) -> Response:
-    """Get a part of the log of a run. Its node keeps the first 16 MiB."""
+    """Get a chunk of a pipeline run's log. Only the first 16 MiB are stored, on the node that executes the run."""
     run = _run(call)
     offset = call.query.integer("offset", least=0) or 0
     ended, message = run.status.ended, message_of(call.state, run)
@@ -353,13 +363,13 @@ async def get_pipeline_run_log(call: Call) -> Response:
     except NodeUnreachable as error:
         if ended:
             raise
-        # The run goes on there, or another node will begin it again.
+        # The run either continues on that node, or another node will restart it.
         return Response(PipelineLogAnswer([], offset, ended, message or str(error), run.attempt))
     return Response(PipelineLogAnswer(part.lines, part.next_offset, ended, message, run.attempt))
 
 
 def _secret(call: Call, hook: str) -> str:
-    """The secret of a webhook, which all nodes can make."""
+    """Derive the secret of a webhook from a cluster-wide key, so that every node computes the same value."""
     return hmac.new(call.deps.fingerprint_key(), f"pipeline webhook {hook}".encode(), hashlib.sha256).hexdigest()
 
 
@@ -377,8 +387,8 @@ async def renew_webhook(call: Call) -> Response:
 async def receive_push(call: Call) -> Response:
     """Receive a webhook from a git server, for a new commit on the pipeline's branch or for a pull request."""
     pipeline = hooked(call.state, call.path["hook_id"])
-    # An unknown webhook is refused like a wrong signature, so that nobody learns which ones exist. Its body, which may
-    # be large, is not read.
+    # Reject an unknown webhook with the same error as a bad signature, so that callers cannot discover which webhooks
+    # exist. Its body, which may be large, is not read.
     body = b"" if pipeline is None else await call.read_raw_body()
     if pipeline is None or not push_hooks.is_genuine(
         call.headers, body, _secret(call, pipeline.hook), call.deps.now_s()
@@ -412,10 +422,11 @@ async def receive_push(call: Call) -> Response:
 
 
 async def _may_ignore(call: Call, pipeline: Pipeline, push: push_hooks.Push) -> bool:
-    """Return whether a push that does not match the pipeline's triggers needs no run now.
+    """Return whether a push that matches none of the pipeline's triggers can be ignored for now.
 
-    A force push may have dropped files that the pipeline has built. Only the repository can tell, and git servers wait
-    only seconds for a webhook. So a node compares the commits afterwards, and begins a run if they differ.
+    A force push may have dropped files that the pipeline has built. Finding out requires reading the repository, and
+    git servers wait only seconds for a webhook response. So a node is asked to compare the commits afterwards, and
+    starts a run if they differ.
     """
     if not (push.may_drop_files(pipeline) and is_commit_id(pipeline.newest)):
         return True

@@ -1,4 +1,4 @@
-"""Previews of pull requests: the events of git servers, list and end."""
+"""API routes for the preview environments of pull requests, and the handling of their webhook events."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from consensus.rights.access import Access, Need
 
 
 async def receive_request(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:
-    """Record the event of a pull request. Return the run that it has begun, if any, and a message for the sender."""
+    """Record a pull request event. Return the ID of the run it started, if any, and a message for the git server."""
     name = name_preview(stack, request.number)
-    # This node may lag, so the cluster decides also about an event that looks irrelevant.
+    # This node's state may be stale, so propose even an event that looks irrelevant, and let the state machine decide.
     outcome = (await call.deps.proposer.propose(RecordPullRequest(stack, request))).outcome
     if isinstance(outcome, Refusal):
         raise translate_refusal(outcome)
@@ -33,7 +33,10 @@ async def receive_request(call: Call, stack: str, request: PullRequest) -> tuple
 
 
 def _list_visible(call: Call) -> list[Preview]:
-    """Return the previews of the stack in the path. Raises NotFound, also if the user may not see the stack."""
+    """Return the previews of the stack named in the request path.
+
+    Raises NotFound if the stack does not exist or the user may not see it.
+    """
     stack = call.path["stack_name"]
     found = previews.list_previews(call.state, stack)
     exists = found or find_stack_pipeline(call.state, stack) is not None
@@ -43,13 +46,13 @@ def _list_visible(call: Call) -> list[Preview]:
 
 
 async def list_previews(call: Call) -> Response:
-    """List the previews of a stack's pull requests, newest first. Ended ones are listed for 30 days."""
+    """List the preview environments of a stack's pull requests, newest first. Ended previews are listed for 30 days."""
     state = call.state
     return await call.paginate(_list_visible(call), lambda row: describe_preview(state, row))
 
 
 async def end_preview(call: Call) -> Response:
-    """End a preview, and delete its objects with their data. The pull request's next commit starts it again."""
+    """End a preview environment, and delete its objects and data. The pull request's next commit recreates it."""
     stack, number = call.path["stack_name"], call.path["number"]
     row = next((row for row in _list_visible(call) if str(row.request.number) == number), None)
     call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)

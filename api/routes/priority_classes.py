@@ -1,4 +1,4 @@
-"""Priority classes: list, create, delete."""
+"""API routes to list, create and delete priority classes, which set the order in which apps are scheduled."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class PriorityClassItem(Struct, frozen=True):
     """A priority class. The scheduler places apps with a higher `value` first.
 
     Attributes:
-        built_in: whether it always exists.
+        built_in: whether the class is predefined and cannot be deleted.
     """
 
     name: str
@@ -35,7 +35,7 @@ def class_item(known: PriorityClass) -> PriorityClassItem:
 
 
 def by_value(state: State) -> list[PriorityClass]:
-    """All priority classes, highest value first."""
+    """Return all priority classes, highest value first."""
     return sorted(state.map_priority_classes().values(), key=lambda known: (-known.value, known.name))
 
 

@@ -1,4 +1,4 @@
-"""Service discovery for Prometheus, and the metrics of containers."""
+"""API routes for Prometheus service discovery and for scraping the metrics of containers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from consensus.rights.access import Access
 
 
 async def list_targets(call: Call) -> Raw:
-    """List the nodes and the containers with metrics, for Prometheus' `http_sd_configs`."""
+    """List the nodes and containers that expose metrics, in the format of Prometheus' `http_sd_configs`."""
     found = list(find_targets(call.state, call.deps.settings.scheme))
     return Raw(msgspec.json.encode(found), "application/json")
 

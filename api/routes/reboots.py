@@ -1,4 +1,4 @@
-"""Reboots of machines, one at a time."""
+"""API routes for rolling reboots, which reboot the cluster's machines one at a time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def _choose_nodes(call: Call, body: RebootBody) -> list[str]:
 
 
 async def reboot_nodes(call: Call) -> Response:
-    """Start a rolling reboot, which drains, reboots and activates one node at a time. A refusal lists all reasons."""
+    """Start a rolling reboot, which drains, reboots and reactivates one node at a time.
+
+    If the reboot is rejected, the error lists all the reasons.
+    """
     body = await call.decode_body(RebootBody)
     refuse_problems(body.problems())
     if call.state.feature_level < (level := get_first_level(BeginReboot)):
@@ -36,7 +39,8 @@ async def reboot_nodes(call: Call) -> Response:
     node_ids = _choose_nodes(call, body)
     order = BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout))
     if call.is_repeated and not body.dry_run and (run := find_running_reboot(call.state)) is not None:
-        # The checks would object to the very run that this request has begun. The log answers as it did then.
+        # This is a retry, and the checks would object to the reboot that the first attempt started. The state machine
+        # returns the outcome of that attempt.
         await call.propose(order)
         return Response(RebootPlan(nodes=list(run.node_ids), problems=[], gaps=[]))
     found = await call.deps.nodes.call(call.deps.cluster.node_id, CHECK_REBOOT, node_ids)
@@ -59,10 +63,10 @@ async def get_reboot_status(call: Call) -> Response:
 
 
 async def cancel_reboot(call: Call) -> Response:
-    """Cancel the rolling reboot and its drain.
+    """Cancel the rolling reboot and the drain that it started.
 
-    The cluster still waits for a machine that was already told to reboot, unless the request is repeated. After a
-    failed reboot, this resolves its alert.
+    The cluster keeps waiting for a machine that is already rebooting, unless you cancel a second time. After a failed
+    reboot, cancelling resolves the alert.
     """
     await call.propose(CancelReboot())
     return await get_reboot_status(call)

@@ -1,4 +1,4 @@
-"""Requests over one WebSocket."""
+"""The WebSocket endpoint that carries many REST requests over a single connection."""
 
 from __future__ import annotations
 
@@ -28,5 +28,8 @@ async def _serve_requests(others: Sequence[SocketRoute], call: SocketCall) -> No
 
 
 def make_socket(others: Sequence[SocketRoute]) -> SocketRoute:
-    """Return the route of the WebSocket for requests. Its greeting names the `others` that the client may open."""
+    """Return the route of the REST-over-WebSocket endpoint.
+
+    Its greeting message lists those of the `others` WebSocket routes that the client may open.
+    """
     return SocketRoute(path="/requests", access=Access.SELF, permission="", handler=partial(_serve_requests, others))

@@ -1,4 +1,4 @@
-"""The restores of a stack: begin, list, get, undo."""
+"""API routes to restore a stack from a backup, and to list, get and undo its restores."""
 
 from __future__ import annotations
 
@@ -44,27 +44,32 @@ Action = Literal["restore", "cancel", "release"]
 
 
 class RestoreRepository(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A backup repository, such as another cluster's. It is only read, and its keys are dropped after the restore."""
+    """A backup repository to restore from, such as another cluster's.
+
+    The repository is only read, and the cluster discards its keys after the restore.
+    """
 
     target: DirectoryTarget | S3Body
     passphrase: Annotated[str, Meta(min_length=1, max_length=1 << 16)]
 
 
 class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What to restore. The body may be left out.
+    """The optional request body for restoring a stack.
 
     Attributes:
-        point: the ID of a recovery point, or a time for the newest one at or before it. By default the newest one,
-            and a managed database whose data is lost also gets all commits that were archived since.
-        repository: by default that of the backup policy. Only for admins.
+        point: the ID of a recovery point, or a time, which selects the newest point at or before it. By default, the
+            newest point is used, and a managed database that has lost its data also replays all commits archived since
+            that point.
+        repository: the repository to read. Defaults to the backup policy's repository. Only admins may set it.
         dry_run: whether to only check the restore, and report what it would change.
-        skip_migrations: whether to start the services without running their migrations. A recovery point of version
-            0.6.0 may hold a migration that was rolled back.
+        skip_migrations: whether to start the services without running their migrations. A recovery point created by
+            version 0.6.0 may contain a migration that was rolled back.
         salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
-        host_paths: the host paths to restore too, as ``/PATH`` or ``NODE:/PATH``. Needs permission ``nodes:update``.
-        only_host_paths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the
-            newest point that has these paths.
-        images: other images than those of the point, by service, or by ``SERVICE/CONTAINER`` for a side container.
+        host_paths: additional host paths to restore, as ``/PATH`` or ``NODE:/PATH``. Needs permission ``nodes:update``.
+        only_host_paths: whether to restore only the host paths, and leave the volumes, specs and secrets unchanged.
+            `point` then defaults to the newest point that contains these paths.
+        images: overrides for the images saved in the point, keyed by service, or by ``SERVICE/CONTAINER`` for a sidecar
+            container.
         pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
     """
 
@@ -80,10 +85,10 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The body may be left out.
+    """The optional request body for undoing a stack restore.
 
     Attributes:
-        number: the restore to undo. It is required if a later one was cancelled, or has failed without a change.
+        number: the restore to undo. Required if a later restore was cancelled, or failed without changing anything.
         dry_run: whether to only report what the undo would do.
     """
 
@@ -95,7 +100,8 @@ class RestoreStarted(RestoreDetail, frozen=True, kw_only=True):
     """The restore that a request has started or ended.
 
     Attributes:
-        action: an undo may instead `cancel` a restore, or `release` a stack that a failed restore keeps stopped.
+        action: normally `restore`. An undo may instead `cancel` a restore in progress, or `release` a stack that a
+            failed restore keeps stopped.
         changes: the objects that the restore creates, updates or deletes.
     """
 
@@ -104,9 +110,10 @@ class RestoreStarted(RestoreDetail, frozen=True, kw_only=True):
 
 
 async def restore_stack(call: Call) -> Response:
-    """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
+    """Restore the specs, secrets and data of a stack or namespace from a recovery point.
 
-    The stack keeps serving while the data is fetched. It is then stopped, replaced atomically, and started.
+    The stack does not have to exist. If it does, it keeps serving while the data is fetched. It is then stopped,
+    replaced atomically, and started.
     """
     stack = _read_visible_stack(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
@@ -187,7 +194,10 @@ async def undo_stack_restore(call: Call) -> Response:
 
 
 def _find_later_attempt(state: State, row: Restore) -> Restore | None:
-    """Return a restore that followed `row` without a change. An undo that is meant for it must not reach further."""
+    """Return the newest restore after `row` that changed nothing, if there is one.
+
+    The user may mean to undo that restore, so the undo must not silently revert the earlier `row` instead.
+    """
     later = (each for each in reversed(restores.list_restores(state, row.stack)) if each.number > row.number)
     return next((each for each in later if each.kind != "undo" and not each.is_swapped), None)
 
@@ -229,7 +239,11 @@ def _read_visible_stack(call: Call) -> str:
 
 
 async def _unlock(call: Call, given: RestoreRepository) -> RepositoryAccess:
-    """Nodes read the location with their own access to files, networks and cloud credentials."""
+    """Unlock a user-supplied backup repository, and return its location with its encrypted key.
+
+    This requires permission to change nodes, because nodes read the location with their own access to files, networks
+    and cloud credentials.
+    """
     call.identity.authorise_in(CHANGE_NODES, None)
     target, secret = read_target(call, given.target, "repository.target")
     try:

@@ -1,4 +1,4 @@
-"""Roles: the built-in ones (admin, operator, viewer), and custom roles, which are named sets of permissions."""
+"""API routes for the built-in roles (admin, operator, viewer) and custom roles (named permission sets)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class RoleItem(Struct, frozen=True, kw_only=True):
     """A role.
 
     Attributes:
-        permissions: empty for built-in roles, whose permissions follow from their level.
+        permissions: empty for built-in roles, whose permissions are implied by their access level.
     """
 
     name: str
@@ -62,7 +62,7 @@ class RoleItem(Struct, frozen=True, kw_only=True):
 
 
 def role_item(state: State, name: str) -> RoleItem:
-    """Raises KeyError."""
+    """Return the API representation of a custom or built-in role. Raises KeyError if there is no such role."""
     if (role := state.roles.get(name)) is None:
         return RoleItem(name=name, description=_BUILT_IN[name], built_in=True, permissions=[], created_at=None)
     return RoleItem(
@@ -100,7 +100,10 @@ ROLE = Noun(
 
 
 def _note(call: Call, role: OwnRole) -> str:
-    """What the process engine means for a role that may write in single namespaces; it continues a message."""
+    """Return a warning to append to the response message, or an empty string.
+
+    The warning explains how the process engine affects a role whose write access is limited to specific namespaces.
+    """
     scopes = (resolve_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
     note = explain_engines(call.state, {namespace for scope in scopes for namespace in scope or ()})
     return f". {note}" if note else ""

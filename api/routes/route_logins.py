@@ -1,4 +1,8 @@
-"""The API's step of the login in front of an app: it turns a ticket and the user's token into a code."""
+"""The API route for logging in to an app whose HTTP route requires authentication.
+
+The proxy redirects the browser with a ticket. This route exchanges the ticket and the user's token for a short-lived
+code, with which the browser returns to the app.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +23,10 @@ from runtime.proxy.login_tokens import Ticket, derive_key, identify_route, make_
 
 
 class RouteLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A request to enter an app.
+    """A request to log in to an app.
 
     Attributes:
-        ticket: from the redirect with which a route with `login` has answered the browser.
+        ticket: the ticket from the redirect that the browser received from a route with `login` set.
     """
 
     ticket: Annotated[str, Meta(max_length=10_000)]
@@ -32,7 +36,8 @@ class AppLoginAnswer(Struct, frozen=True, kw_only=True):
     """The redirect back to the app.
 
     Attributes:
-        url: the address that the browser asked for, with a code that only this browser can use, within a minute.
+        url: the URL that the browser originally requested, plus a code that is valid for one minute and only in this
+            browser.
     """
 
     url: str
@@ -45,7 +50,7 @@ def _find_route(state: State, ticket: Ticket) -> HttpRoute | None:
 
 
 async def create_route_login(call: Call) -> Response:
-    """Log in to an app whose route has `login`. The session there ends with the token of this request."""
+    """Log in to an app whose route has `login` set. The app session ends when this request's token does."""
     body, identity = await call.decode_body(RouteLoginBody), call.identity
     state, key = call.state, derive_key(call.deps.token_key())
     try:
@@ -60,7 +65,7 @@ async def create_route_login(call: Call) -> Response:
     route = _find_route(state, ticket)
     if route is None:
         raise NotFound(f"this address of {ticket.host} has no login any more; open it again")
-    # The rest of the URL may have secrets of the app.
+    # Log only the host and the route's path, because the rest of the URL may contain the app's secrets.
     target = f"{ticket.host}{route.path}"
     note = partial(
         call.services.journal.note_request, identity, address=call.address, action=call.route.name, target=target

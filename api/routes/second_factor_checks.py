@@ -1,4 +1,4 @@
-"""Checks the code of a second factor in a request."""
+"""Verification of two-factor authentication (2FA) codes in API requests."""
 
 from __future__ import annotations
 
@@ -21,13 +21,15 @@ Code = Annotated[str, Meta(max_length=64)]
 
 
 async def check_login_code(call: Call, user: User, code: str | None) -> str:
-    """Use up the code of a user whose password was right, and return the kind of login, as in `AuditNote`.
+    """Verify and consume the 2FA code of a user whose password was correct.
+
+    Returns the login method, as recorded in `AuditNote`.
 
     Raises:
-        CodeRequired: the user has a second factor, and the request no code.
-        AuthenticationFailed: the code is wrong or used.
+        CodeRequired: the user has enabled 2FA, but the request has no code.
+        AuthenticationFailed: the code is wrong or was already used.
         LockedOut: there were too many wrong codes before.
-        consensus.errors.Unavailable: there is no leader, so nobody knows whether the code is unused.
+        consensus.errors.Unavailable: there is no leader, so the node cannot check that the code is unused.
     """
     factor = find_second_factor(call.state, user.id)
     if factor is None:
@@ -47,9 +49,10 @@ async def check_login_code(call: Call, user: User, code: str | None) -> str:
 
 
 async def prove(call: Call, factor: SecondFactor, code: str) -> Proof:
-    """Return the proof for a right code, which a command must then use up. A wrong code is counted.
+    """Verify a TOTP or recovery code, and return a `Proof` that the caller must consume in a Raft command.
 
-    Raises PermissionDenied, LockedOut, and Conflict if the secret cannot be decrypted.
+    A wrong code counts towards the lockout. Raises PermissionDenied for a wrong code, LockedOut after too many, and
+    Conflict if the secret cannot be decrypted.
     """
     if (recovery_hash := totp.hash_recovery_code(code)) in factor.recovery_hashes:
         return Proof(factor_id=factor.id, recovery_hash=recovery_hash)
@@ -70,7 +73,7 @@ async def prove(call: Call, factor: SecondFactor, code: str) -> Proof:
 
 
 def raise_refusal(call: Call, user_id: str, outcome: AnyOutcome) -> None:
-    """Raise the error for the `outcome` of a command with a code, if it was refused."""
+    """Raise the matching API error if `outcome` says that a command with a 2FA code was rejected."""
     if outcome == LOCKED:
         factor = call.state.second_factors.get(user_id)
         raise LockedOut(0.0 if factor is None else factor.locked_until_s - call.now_s, "codes")
@@ -79,7 +82,10 @@ def raise_refusal(call: Call, user_id: str, outcome: AnyOutcome) -> None:
 
 
 async def _propose(call: Call, user_id: str, command: AnyCommand) -> None:
-    """Propose without the request's origin: a login has no identity yet, and no Idempotency-Key may hide a guess."""
+    """Propose a command without attaching the request's identity or Idempotency-Key.
+
+    A login has no identity yet, and reusing an Idempotency-Key must not stop a wrong guess from being counted.
+    """
     await call.confirm()
     committed = await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)
     raise_refusal(call, user_id, committed.outcome)

@@ -1,4 +1,4 @@
-"""Turning a user's second factor on and off, and its recovery codes."""
+"""API routes to enable and disable two-factor authentication (2FA), and to replace its recovery codes."""
 
 from __future__ import annotations
 
@@ -31,30 +31,30 @@ _SHOWN_ONCE = "an earlier request with this Idempotency-Key got the response, wh
 
 
 class TotpBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Your present password."""
+    """The request to set up two-factor authentication, with your current password."""
 
     password: str
 
 
 class TotpCodeBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The code that your authenticator app shows now."""
+    """A request with the code that your authenticator app currently shows."""
 
     code: Code
 
 
 class TotpProofBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Your password, and a code of your authenticator app or a recovery code."""
+    """A request with your password, and either a code from your authenticator app or a recovery code."""
 
     password: str
     code: Code
 
 
 class TotpSecret(Struct, frozen=True, kw_only=True):
-    """The secret for an authenticator app, which only this response contains.
+    """The TOTP secret for an authenticator app. It is returned only once.
 
     Attributes:
-        otpauth_url: the text of the QR code that such apps scan.
-        secret: in Base32, for typing.
+        otpauth_url: the URL to show as a QR code for the app to scan.
+        secret: the secret in Base32, for manual entry.
     """
 
     otpauth_url: str
@@ -62,7 +62,7 @@ class TotpSecret(Struct, frozen=True, kw_only=True):
 
 
 class RecoveryCodes(Struct, frozen=True, kw_only=True):
-    """Codes for logins without the authenticator app. Each works once, and only this response contains them."""
+    """Single-use codes for logging in without the authenticator app. They are returned only once."""
 
     recovery_codes: list[str]
     message: str
@@ -83,14 +83,17 @@ async def begin_totp(call: Call) -> Response:
     stored = call.state.second_factors.get(user_id)
     if stored is None or stored.id != factor_id or stored.is_confirmed:
         raise Conflict(_SHOWN_ONCE)
-    # Apps replace an entry of the same name, so the admins of two clusters need different ones.
+    # Authenticator apps overwrite an entry with the same name, so include the cluster ID to keep the admins of two
+    # clusters apart.
     cluster_id = "" if call.state.cluster is None else call.state.cluster.id
     url = totp.format_url(secret, account=f"{call.identity.username}@{cluster_id[:8]}", issuer="Hivemind")
     return Response(TotpSecret(otpauth_url=url, secret=base64.b32encode(secret).decode()))
 
 
 async def confirm_totp(call: Call) -> Response:
-    """Enable two-factor authentication with a first code. Your other sessions end; your API keys stay valid."""
+    """Enable two-factor authentication by confirming a first code. Your other sessions end; your API keys stay
+    valid.
+    """
     body, identity = await call.decode_body(TotpCodeBody), call.identity
     factor = call.state.second_factors.get(identity.user_id)
     if factor is None or (factor.is_confirmed and not call.is_repeated):
@@ -139,7 +142,7 @@ async def _prove_both_factors(call: Call) -> Proof:
 
 
 async def _prove(call: Call, factor: SecondFactor, code: str) -> Proof:
-    """Return what `prove` does, and note a wrong code in the audit log."""
+    """Call `prove`, and record a wrong code in the audit log."""
     try:
         return await prove(call, factor, code)
     except PermissionDenied as error:
@@ -155,9 +158,9 @@ async def _prove(call: Call, factor: SecondFactor, code: str) -> Proof:
 
 
 def _make_recovery_codes(call: Call, factor_id: str) -> list[str]:
-    """Return new codes; the same ones if the client repeats its request with an Idempotency-Key.
+    """Generate recovery codes. A retry with the same Idempotency-Key gets the same codes.
 
-    `repeatable_seed` cannot serve: it depends on the version of the credentials, which the confirmation changes.
+    `repeatable_seed` cannot be used here, because it depends on the credentials version, which confirming 2FA changes.
     """
     key = call.idempotency_key
     if key is None:

@@ -1,8 +1,9 @@
-"""Secrets: list, create, get, update, delete, and their versions. No operation returns a value.
+"""API routes for secrets and their versions. No route returns a secret's value.
 
-Whoever may deploy containers in a namespace can read its secrets in one of them. An operation for it would only add
-places that leak: answers in caches, proxies and logs of clients. The one exception is the generated password of an
-added database, which its user has never seen: see `database_logins`.
+A user who may deploy containers in a namespace can already read its secrets from inside a container. A route for
+reading them would only add ways to leak them, through responses in caches, proxies and client logs. The one exception
+is the generated password of a database created by `hivemind database add`, which its user has never seen: see
+`database_logins`.
 """
 
 from __future__ import annotations
@@ -42,14 +43,14 @@ Username = Annotated[str, Meta(min_length=1, max_length=255)]
 
 
 class SecretBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A new secret.
+    """The request to create a secret.
 
     Attributes:
-        value: up to 500 KiB.
+        value: the secret's value, up to 500 KiB.
         encoding: `base64` for values that are not text.
-        type: `registry` for the login to an image registry, whose password or token is `value`.
-        host: the registry, such as ``ghcr.io``, or a part of it, such as ``ghcr.io/team``.
-        username: the user of the registry.
+        type: `registry` for image registry credentials. `value` is then the password or token.
+        host: the registry, such as ``ghcr.io``, optionally with a path prefix, such as ``ghcr.io/team``.
+        username: the username at the registry.
     """
 
     name: Reference
@@ -64,11 +65,12 @@ class SecretBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class SecretChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A change of a secret. Fields that are left out stay as they are.
+    """The request to update a secret. Omitted fields are unchanged.
 
     Attributes:
         value: the value of the next version.
-        approve: a stored version that deploys with power over nodes may reuse, whoever wrote it. Only for admins.
+        approve: the number of a stored version to approve, so that deploys with node-level privileges may reuse it
+            regardless of who wrote it. Only admins may set it.
         encoding: `base64` for values that are not text.
     """
 
@@ -82,14 +84,14 @@ class SecretChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class DeployKeyBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The new secret for a deploy key."""
+    """The request to generate an SSH deploy key, with the name of the secret that will store it."""
 
     name: Reference
     namespace: Name = DEFAULT
 
 
 class DeployKeyAnswer(Struct, frozen=True, kw_only=True):
-    """A new deploy key. `public_key` is for the settings of the repository."""
+    """A new SSH deploy key. Add `public_key` to the deploy keys of the git repository."""
 
     name: str
     public_key: str
@@ -97,7 +99,7 @@ class DeployKeyAnswer(Struct, frozen=True, kw_only=True):
 
 
 class NewestVersionAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a change of a secret or a config file. `version`: its newest version."""
+    """The response to updating a secret or a config file. `version` is its newest version."""
 
     name: str
     version: int
@@ -156,7 +158,7 @@ async def _store(call: Call, body: SecretBody) -> None:
         username=body.username,
     )
     if call.writes_record:
-        # The request updates the secret instead if another one creates it first.
+        # If a concurrent request creates the secret first, this request updates it instead.
         call.depend_on_name("secrets", body.namespace, body.name)
     sealed = await _sealed(call, value, body.namespace, body.name, 1)
     await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_rights_to_record(call)))

@@ -1,4 +1,4 @@
-"""Security policies: which images may run."""
+"""API routes for security policies, which restrict the images that may run."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Services: list, create, update and delete them.
+"""API routes to list, create, update and delete services, which balance traffic across endpoints.
 
-The service of an app is created and deleted with it, and its endpoints follow the status of the containers.
+An app's own service is created and deleted together with the app, and its endpoints track the status of the app's
+containers.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ PROTOCOLS = ("http", "https", "tcp", "command")
 
 
 class CreateBody(ServiceChange, frozen=True, kw_only=True):
-    """A service that belongs to no app. Its endpoints are the given ones, and the replicas of apps that name it."""
+    """The request to create a standalone service, which belongs to no app.
+
+    Its endpoints are those listed here, plus the replicas of any apps that refer to the service.
+    """
 
     __schema_name__ = "api.routes.services.CreateBody"
 
@@ -81,7 +85,10 @@ def _service_range(call: Call) -> str:
 
 
 def _problems(change: ServiceChange, strategy: str, service_range: str) -> Iterator[tuple[str, str]]:
-    """`strategy`: the current load balancing strategy of the service."""
+    """Yield a (field, message) pair for each validation error in `change`.
+
+    `strategy` is the service's current load balancing strategy.
+    """
     yield from change.problems(service_range)
     if (change.load_balancing_strategy or strategy) == Strategy.ROUND_ROBIN:
         ignored = (

@@ -1,4 +1,4 @@
-"""Silences: alerts that receivers do not hear of."""
+"""API routes for silences, which temporarily mute alert notifications."""
 
 from __future__ import annotations
 

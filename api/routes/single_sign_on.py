@@ -1,4 +1,7 @@
-"""Logins at an OpenID Connect provider, for the dashboard and for terminals. Any node takes either step."""
+"""API routes for single sign-on with an OpenID Connect provider, from the dashboard or the CLI.
+
+A login has two steps, start and finish, and any node can serve either.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +31,11 @@ _GROUPS_SHOWN = 10
 
 
 class SignOnChoice(Struct, frozen=True, kw_only=True):
-    """A provider as the login page shows it.
+    """A single sign-on provider, as shown on the login page.
 
     Attributes:
-        redirect_url: the dashboard page to which the provider redirects browsers. Without a code, it starts a login.
+        redirect_url: the dashboard page to which the provider redirects browsers. Opening it without a code starts a
+            login.
     """
 
     name: str
@@ -44,11 +48,12 @@ class SignOnChoices(Struct, frozen=True):
 
 
 class SignOnStartBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The begin of a login at a provider.
+    """The request to start a single sign-on login.
 
     Attributes:
-        terminal_port: for programs outside the browser. The dashboard sends the browser on to this port of 127.0.0.1,
-            with `provider`, `code`, `state` and `iss` in the query. With 0, it shows that query for pasting.
+        terminal_port: set by clients outside the browser, such as the CLI. The dashboard redirects the browser to this
+            port on 127.0.0.1, with `provider`, `code`, `state` and `iss` in the query. If the port is 0, the dashboard
+            displays that query for the user to paste.
     """
 
     provider: _Text
@@ -56,12 +61,12 @@ class SignOnStartBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SignOnFlow(Struct, frozen=True, kw_only=True):
-    """A login under way, which must be finished within 10 minutes.
+    """A single sign-on login in progress, which must be finished within 10 minutes.
 
     Attributes:
-        authorization_url: where the person logs in.
-        state: comes back with the code.
-        flow: a sealed value that the client keeps to itself, and returns with the code.
+        authorization_url: the provider's page at which the user logs in.
+        state: the OAuth state, which the provider returns together with the code.
+        flow: an encrypted value that the client must keep private, and send back together with the code.
     """
 
     authorization_url: str
@@ -70,7 +75,7 @@ class SignOnFlow(Struct, frozen=True, kw_only=True):
 
 
 class SignOnFinishBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """What the provider has sent back, with the `flow` of the login.
+    """The request to finish a single sign-on login: the provider's callback parameters and the login's `flow`.
 
     Attributes:
         provider: the name at the end of the redirect URL at which the code arrived.
@@ -128,7 +133,11 @@ async def finish_sign_on(call: Call) -> Response:
 
 
 def _find_provider(call: Call, name: str) -> LoginProvider:
-    """Raises NotFound, and Unavailable while this node must not answer from its replica."""
+    """Return the login provider with this name.
+
+    Raises NotFound if there is none, and Unavailable while this node's copy of the cluster state must not be used to
+    serve requests.
+    """
     if (reason := call.deps.cluster.unfit) is not None:
         raise Unavailable(reason)
     provider = call.state.login_providers.get(name)
@@ -138,7 +147,7 @@ def _find_provider(call: Call, name: str) -> LoginProvider:
 
 
 def _open_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> flows.Flow:
-    """Return the flow to which the provider's answer belongs. Raises AuthenticationFailed."""
+    """Decrypt the login flow and check that the provider's response belongs to it. Raises AuthenticationFailed."""
     flow = flows.unseal(body.flow, call.deps.token_keys(), now_s=call.now_s)
     if flow.issuer != provider.issuer:
         raise AuthenticationFailed("provider: the login began at another provider")
@@ -153,7 +162,8 @@ async def _admit(call: Call, provider: LoginProvider, flow: flows.Flow, claims: 
     """Record the login, and return its user. Raises PermissionDenied if no mapping matches the person's groups."""
     groups = id_token.read_groups(claims, provider.groups_claim)
     mapped = tuple(sorted(groups & {mapping.provider_group for mapping in provider.mappings}))
-    # Strangers with an account at a public provider must not write to the log.
+    # Anyone can get an account at a public provider, so users without a mapping or an existing account must not cause
+    # writes to the Raft log.
     if provider.match(mapped) or find_account(call.state, provider.issuer, claims["sub"]) is not None:
         command = RecordProviderLogin(
             issuer=provider.issuer,

@@ -1,4 +1,4 @@
-"""What a client asks about a compose project before it adopts it."""
+"""The API route that inspects a running Docker Compose project before a client adopts it as a stack."""
 
 from __future__ import annotations
 

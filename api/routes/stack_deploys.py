@@ -1,4 +1,4 @@
-"""The deploys of a stack: list, get, cancel, deploy again."""
+"""API routes to list, get and cancel the deploys of a stack, and to roll back to an earlier deploy."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from consensus.rights.access import Access, Need
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The options of a rollback. The body may be left out. `timeout`: as for a deploy."""
+    """The optional request body for rolling back to an earlier deploy. `timeout` works as it does for a deploy."""
 
     timeout: Timeout | None = None
 
@@ -50,7 +50,10 @@ async def cancel_stack_deploy(call: Call) -> Response:
 
 
 async def redeploy_stack(call: Call) -> Response:
-    """Roll a stack back to a retained deploy, by a new atomic deploy of its version. The data in volumes stays."""
+    """Roll a stack back to a retained deploy.
+
+    That deploy's version is applied as a new atomic deploy. The data in volumes is unchanged.
+    """
     body = await call.decode_body(StackRedeployBody) if await call.has_body() else StackRedeployBody()
     stack = _require_deploy(call).stack
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
@@ -70,7 +73,8 @@ async def _cancel(call: Call) -> None:
     if (known := find_checkpoint(call.state, row)) is None:
         status, message = StackDeployStatus.FAILED, f"{message}; there is nothing to roll back to, so its services stay"
     else:
-        # The leader rolls back with the author's permissions, which must not exceed the caller's for these changes.
+        # The leader rolls back with the permissions of the deploy's author, so check that the caller may make the same
+        # changes.
         rollback = await prepare_rollback(call, known, [], row)
         call.is_recovery = True
         await rehearse_plan(call, rollback.plan.changes, applied=False)

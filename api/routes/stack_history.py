@@ -1,4 +1,7 @@
-"""The history of a stack: its deploys, failed builds, rollbacks and restores as one list, with one log for each."""
+"""API routes for a stack's history: one list of its deploys, failed builds, rollbacks and restores.
+
+Each entry has a log.
+"""
 
 from __future__ import annotations
 
@@ -18,17 +21,20 @@ from runtime.container_access import NodeUnreachable
 from runtime.pipelines.logs import MOST_BYTES, READ_LOG, LogPart, LogRequest
 
 _OPENED, _CLOSED = 4 * MOST_BYTES, 4 * MOST_BYTES + 1
-"""The offsets after the opening and the closing lines. Lower ones are in the log of a run."""
+"""Sentinel log offsets, returned after the generated opening lines and after the generated closing lines.
+
+Lower offsets are positions in the pipeline run's log.
+"""
 
 
 class StackHistoryLog(Struct, frozen=True):
-    """Lines of the log of a history entry, each as ``step: text``.
+    """A chunk of the log of a stack history entry. Each line has the form ``step: text``.
 
     Attributes:
-        next_offset: the value of `offset` for the lines that follow.
-        ended: whether the entry has ended, so that a response without lines is the last one.
-        message: why it failed, or what it waits for.
-        attempt: counts the nodes that its build was assigned to. Each starts a new log.
+        next_offset: the `offset` to pass to get the next chunk.
+        ended: whether the entry has ended. If so, a response without lines marks the end of the log.
+        message: why the entry failed, or what it is waiting for.
+        attempt: how many times the entry's build has been assigned to a node. Each attempt starts a new log.
     """
 
     lines: list[str]
@@ -52,7 +58,7 @@ async def get_stack_history_entry(call: Call) -> Response:
 
 
 async def get_stack_history_log(call: Call) -> Response:
-    """Get a part of the log of an entry, from the clone and the build to the result."""
+    """Get a chunk of a history entry's log, which covers the git clone, the build and the result."""
     entry = _require_entry(call)
     call.identity.authorise_in(Need(Access.VIEW, "logs:read"), call.path["stack_name"])
     item, run = describe_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
@@ -64,7 +70,11 @@ async def get_stack_history_log(call: Call) -> Response:
 
 
 async def _read_start(call: Call, entry: Entry, item: StackHistoryEntry, offset: int) -> LogPart:
-    """Return lines of the run's log. If there is none, or it was lost with its node, the cluster's records stand in."""
+    """Return the next lines of the pipeline run's log.
+
+    If the entry has no such log, or the log was lost with its node, return opening lines generated from the cluster
+    state instead.
+    """
     run, remarks = entry.run, []
     if run is not None and run.node_id:
         try:

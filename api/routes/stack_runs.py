@@ -1,4 +1,4 @@
-"""One-off containers of a compose project's services."""
+"""The API route that prepares a one-off container of a Compose service, like `docker compose run`."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from consensus.rights.access import SEE_ENV, Access
 async def prepare_run(call: Call) -> Response:
     """Prepare a one-off container of a service from a compose project, as `docker compose run` does.
 
-    The services that it depends on are created, updated or started. The deployed service stays as it is, and so do
-    the stack's stored files and its history. The stack need not exist yet.
+    The services that it depends on are created, updated or started. The deployed service itself, the stack's stored
+    files and its history are unchanged. The stack need not exist yet.
     """
     body = await call.decode_body(OneOffBody)
     name = parse_stack_name(call.path["stack_name"])

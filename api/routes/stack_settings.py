@@ -1,4 +1,4 @@
-"""The settings of a stack: get, change, and the variables for clients that read its files."""
+"""API routes to get and change a stack's settings, and to get the variables for interpolating its files."""
 
 from __future__ import annotations
 
@@ -28,17 +28,20 @@ from consensus.store.tables import list_labelled
 
 
 class StackVariablesAnswer(Struct, frozen=True):
-    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand.
+    """The values that a client interpolates into a stack's files.
+
+    Secret values are returned as references, which nodes expand.
 
     Attributes:
-        database_variables: those of added databases, below `variables`. They are not part of ``.env``. A name that
-            starts with ``HIVEMIND_DB__`` fills the references to its rest that have no value and no default.
-        base_images: the settings `builds.*`, for generated Dockerfiles.
-        has_own_files: whether the stack has services from files that were not generated.
-        unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
+        database_variables: the variables of the databases added with `hivemind database add`. They have lower
+            precedence than `variables`, and are not part of ``.env``. A variable named ``HIVEMIND_DB__`` plus a name is
+            the fallback for references to that name that have no value and no default.
+        base_images: the `builds.*` cluster settings, which generated Dockerfiles use.
+        has_own_files: whether the stack has services defined in user-written files, as opposed to generated ones.
+        unset_database_urls: the conventional database URL variables that no setting provides. Empty after the first
             deploy of the files, because a running app may not need them.
         build: the stack's build settings.
-        build_secrets: the values for `build.secrets`, as in `variables`.
+        build_secrets: the values for `build.secrets`, in the same form as `variables`.
     """
 
     variables: dict[str, str]
@@ -61,10 +64,11 @@ async def get_stack_settings(call: Call) -> Response:
 
 
 async def update_stack_settings(call: Call) -> Response:
-    """Change the settings of a stack, which every later deploy keeps, and deploy them atomically.
+    """Update the settings of a stack, and deploy the change atomically.
 
-    The deploy has the running source and images. A stack that does not exist yet gets them with its first deploy.
-    Build settings are only stored, for the next build.
+    Settings persist across all later deploys. This deploy reuses the running source and images. If the stack does not
+    exist yet, its first deploy applies the settings. Build settings are only stored, and take effect with the next
+    build.
     """
     body = await call.decode_body(StackSettingsChange)
     name = parse_stack_name(call.path["stack_name"])
@@ -75,7 +79,7 @@ async def update_stack_settings(call: Call) -> Response:
 
 
 async def get_stack_variables(call: Call) -> Response:
-    """Get the stack variables to apply to the files before a deploy; none for an unknown stack."""
+    """Get the variables to interpolate into a stack's files before a deploy. An unknown stack has none."""
     name = parse_stack_name(call.path["stack_name"])
     if not call.identity.reach(SEE_ENV).holds(name):
         require_visible_apps(call)

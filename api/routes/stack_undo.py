@@ -1,4 +1,4 @@
-"""The rollback of a stack's last change."""
+"""The API route that rolls back the last change to a stack's code or settings."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from consensus.rights.access import SEE_ENV, Access, Need
 
 
 class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The options of a rollback of the last change. The body may be left out.
+    """The optional request body for rolling back a stack's last change.
 
     Attributes:
-        deploy: return to this retained deploy instead. The services that were added since then stay.
+        deploy: the number of a retained deploy to roll back to instead. Services added since that deploy are kept.
         dry_run: whether to return the changes without making them.
-        timeout: as for a deploy.
+        timeout: works as it does for a deploy.
     """
 
     deploy: Annotated[int, Meta(ge=1, le=2**53)] | None = None
@@ -33,7 +33,8 @@ class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_
 async def undo_stack_change(call: Call) -> Response:
     """Undo the last change of a stack's code or settings, without a build.
 
-    Added databases and their passwords, volumes, domains and guards stay as they are.
+    Databases added with `hivemind database add`, their passwords, volumes, domains and route guards are not rolled
+    back.
     """
     body = await call.decode_body(StackChangeUndoBody) if await call.has_body() else StackChangeUndoBody()
     require_visible_apps(call)

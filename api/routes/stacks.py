@@ -1,4 +1,8 @@
-"""Stacks: deploy a compose project, list, get, stop, start, restart, delete, and the file of the last deploy."""
+"""API routes for stacks, which are deployed Compose projects.
+
+They deploy, list, get, stop, start, restart, roll back and delete a stack, and return its logs and its last deployed
+Compose file.
+"""
 
 from __future__ import annotations
 
@@ -75,12 +79,13 @@ _OCCUPYING = ("apps", "jobs", "volumes")
 
 
 class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What to roll back. The body may be left out.
+    """The optional request body for rolling back a stack's last deploy.
 
     Attributes:
-        checkpoint: from the answer of the deploy. The request is refused if another deploy has followed.
-        failed: the apps and jobs that have failed. Nothing is done unless the deploy has changed one of them that
-            worked before. An empty list stands for a failure of the deploy itself.
+        checkpoint: the checkpoint from the deploy's response. The request is rejected if there has been another deploy
+            since.
+        failed: the apps and jobs that have failed. The rollback happens only if the deploy changed one of them that
+            worked before. An empty list means that the deploy itself failed.
     """
 
     checkpoint: str | None = None
@@ -142,7 +147,10 @@ async def get_stack(call: Call) -> Response:
 
 
 def require_visible_apps(call: Call) -> Sequence[App]:
-    """Return the apps of the stack in the path. Raises NotFound, also if the user may not see it."""
+    """Return the apps of the stack named in the request path.
+
+    Raises NotFound if the stack does not exist or the user may not see it.
+    """
     name = call.path["stack_name"]
     apps = apps_by_stack(call.state).get(name)
     if apps is None or not _visible(call.read_context, name):
@@ -151,10 +159,11 @@ def require_visible_apps(call: Call) -> Sequence[App]:
 
 
 async def deploy_stack(call: Call) -> Response:
-    """Deploy a compose project: create what is missing, update what differs, delete what is gone.
+    """Deploy a Compose project as a stack, creating, updating and deleting objects to match its files.
 
-    All objects change together, or none does. Updates of apps then proceed by their strategies. Services that were
-    stopped, or have exited or failed, start again. With `atomic`, the cluster finishes the deploy or rolls it back.
+    All objects change in one transaction. Each changed app is then rolled out according to its update strategy.
+    Services that were stopped, or have exited or failed, start again. With `atomic`, the cluster either completes the
+    deploy or rolls it back.
     """
     body = await call.decode_body(StackBody)
     name = parse_stack_name(call.path["stack_name"])
@@ -164,7 +173,7 @@ async def deploy_stack(call: Call) -> Response:
 
 
 def parse_stack_name(text: str) -> str:
-    """Raises InvalidRequest."""
+    """Validate and return a stack name. Raises InvalidRequest if it is malformed."""
     try:
         return msgspec.convert(text, Name)
     except msgspec.ValidationError:
@@ -189,12 +198,12 @@ async def revert_stack(call: Call) -> Response:
 
 
 async def read_compose_file(call: Call) -> Response:
-    """Read a compose file, without deploying it."""
+    """Parse a Compose file without deploying it."""
     from api.formats.compose.reading import read_project
 
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
-    # Only those who may deploy the stack learn what it has.
+    # Reveal the stack's contents only to users who may deploy it.
     may_see = call.identity.reach(SEE_ENV).holds(name)
     present = list_present(call.state, name) if may_see else {}
     variables = load_settings(call, name).file_variables if may_see else {}
@@ -204,14 +213,14 @@ async def read_compose_file(call: Call) -> Response:
 
 
 async def get_stack_file(call: Call) -> Response:
-    """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
+    """Get the Compose file of a stack's last deploy, with its accompanying files and variables."""
     require_visible_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in(SEE_ENV, name)
     files = await load_files(call, name)
     if files is None:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
-    # A deploy of the answer gets the values again by their references.
+    # Replace secret values with references. Deploying the response resolves them again.
     references = {
         value: f"$({each})" for each, value in reversed(name_references(list_secret_variables(call, name)).items())
     }
@@ -225,10 +234,11 @@ async def get_stack_file(call: Call) -> Response:
 
 
 async def delete_stack(call: Call) -> Response:
-    """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
+    """Delete a stack's apps, jobs and stored Compose file. By default, its other objects are kept.
 
-    A stack from git is disconnected from its repository, and its network policies and Helm release are deleted, too.
-    A clone also loses the apps and jobs that were copied with it. A stack that has only settings loses them.
+    A stack deployed from git is disconnected from its repository, and its network policies and Helm release are deleted
+    too. For a cloned stack, the apps and jobs that were copied with it are also deleted. For a stack that consists only
+    of settings, the settings are deleted.
     """
     name = call.path["stack_name"]
     if not (_visible(call.read_context, name) and any(list_copied(call.state, each, name) for each in _OCCUPYING)):
@@ -237,7 +247,8 @@ async def delete_stack(call: Call) -> Response:
     removal = Removal(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
     more = (await plan_storage(call, name, None)).operations
     if detachment:
-        # As a record, the deletion does not store the pipeline's variables in settings that may be deleted, too.
+        # Delete the pipeline as a `RecordWrite`, so that its variables are not saved to stack settings that may be
+        # deleted too.
         detachment = {title: RecordWrite(each.method, each.path) for title, each in detachment.items()}
         more = {**more, **_plan_other_deletions(call, name), **plan_forgetting_secrets(call, name)}
     if has_only_settings(call.state, name):
@@ -255,7 +266,10 @@ async def delete_stack(call: Call) -> Response:
 
 
 def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
-    """Return the command that deletes a failed adoption. The cluster refuses it for one in progress."""
+    """Return the command that deletes the record of a failed Compose project adoption, if there is one.
+
+    The cluster rejects the command while the adoption is in progress.
+    """
     if not call.state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
         return []
     call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)
@@ -265,7 +279,7 @@ def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
 
 
 def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
-    """Return the deletions of what manifests or a chart have added to a stack, as far as the user may do them."""
+    """Plan the deletion of a stack's network policies and Helm release, as far as the user has permission."""
     operations = {}
     if call.identity.reach(Need(Access.OPERATE, "network-policies:delete")).holds(None):
         for policy in list_labelled(call.state, "network_policies", stack, LABEL, stack):
@@ -278,23 +292,26 @@ def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
 
 
 def plan_detachment(state: State, stack: str) -> dict[str, Operation]:
-    """Return the operation that ends the following of a repository, by its title; none for other stacks."""
+    """Return the operation that disconnects a stack from its git repository, keyed by its title.
+
+    The result is empty if the stack is not deployed from git.
+    """
     if find_stack_pipeline(state, stack) is None:
         return {}
     return {f"pipeline {stack}": Operation("DELETE", f"/cicd/pipelines/{stack}?namespace={stack}")}
 
 
 async def stop_stack(call: Call) -> Response:
-    """Stop all apps of a stack. They keep their settings, and their numbers of replicas for the next start.
+    """Stop all apps of a stack. Their settings and replica counts are kept for the next start.
 
-    Its scheduled jobs are suspended, and their runs stopped.
+    The stack's scheduled jobs are suspended, and their runs are stopped.
     """
     changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in require_visible_apps(call)}
     return await _change_apps(call, changes, plan_job_stops, "Stack stopped successfully")
 
 
 async def start_stack(call: Call) -> Response:
-    """Start the apps of a stack that were stopped, or have exited or failed, in the order of their dependencies.
+    """Start a stack's stopped, exited and failed apps in dependency order.
 
     Its scheduled jobs resume, unless its files suspend them.
     """
@@ -313,7 +330,11 @@ async def restart_stack(call: Call) -> Response:
 
 
 def _choose_restart(state: State, app: App) -> str:
-    """A deploy's migration is left to that deploy. A second run would hide its failure, or outlive its version."""
+    """Return the verb that a stack restart applies to the app: `start`, `restart` or `none`.
+
+    An app is skipped while a deploy runs its migration. A second run would hide the failure of the first, or keep
+    running after its version was rolled back.
+    """
     if _may_resume(state, app):
         return "start"
     return (
@@ -322,7 +343,10 @@ def _choose_restart(state: State, app: App) -> str:
 
 
 def _may_resume(state: State, app: App) -> bool:
-    """Return whether the app was stopped, or is about to be. One that its file gives no replicas stays without."""
+    """Return whether the app is stopped, or about to be, and may be started again.
+
+    An app that has zero replicas in its Compose file stays stopped.
+    """
     stopped = state.stopped_apps.get(app.name)
     is_disabled = not state.specs[app.name, app.revision].replicas if stopped is None else stopped.by_spec
     return not is_disabled if is_stopped(state, app) else returns_to_stop(state, app)
@@ -331,9 +355,12 @@ def _may_resume(state: State, app: App) -> bool:
 async def _change_apps(
     call: Call, changes: Mapping[str, str], plan_jobs: Callable[[State, str], Iterable[Planned]], message: str
 ) -> Response:
-    """Stop, start or restart apps of the stack as one change. `changes`: one of these verbs or `none`, by app."""
+    """Stop, start or restart the stack's apps atomically.
+
+    `changes` maps each app name to `stop`, `start`, `restart` or `none`.
+    """
     name = call.path["stack_name"]
-    # Also where there is nothing to do.
+    # Check the permission even if there is nothing to do.
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), name)
     operations = {
         f"app {app}": Operation("POST", f"/restart?namespace={name}", {"name": app})

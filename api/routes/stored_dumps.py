@@ -1,4 +1,4 @@
-"""The restore of a schedule's dumps, which a command loads in a running app."""
+"""Helpers for restoring a backup schedule's logical dumps, which a command loads inside a running app."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from runtime.volumes.results import LoadedDump
 
 
 def is_dump(spec: BackupSpec, backup: str | None) -> bool:
-    """Return whether a restore of `backup` loads a dump; None is the schedule's newest backup."""
+    """Return whether `backup` is a logical dump. None stands for the schedule's newest backup."""
     if backup is None:
         return spec.dump is not None
     name = parse_name(backup)
@@ -25,7 +25,10 @@ def is_dump(spec: BackupSpec, backup: str | None) -> bool:
 
 
 async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
-    """Return the newest backup of the kind that the schedule makes now. Raises Conflict, VolumeError."""
+    """Return the name of the newest backup of the kind that the schedule currently creates.
+
+    Raises Conflict if there is none or the user must choose one explicitly, and VolumeError.
+    """
     stored = await call.deps.nodes.call(node_id, STORED, spec.name)
     source = call.state.volumes.get(spec.volume)
     candidates = list_candidates(
@@ -37,7 +40,7 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
     schedule = call.state.backup_schedules.get(spec.name)
     last = None if schedule is None or not isinstance(spec.target, DirectoryTarget) else schedule.last_good
     if last is not None and last.node_id != node_id and all(each.name != last.stored for each in stored):
-        # The volume has moved, and this node's directory has only the backups of an earlier stay.
+        # The volume has moved, and this node's directory has only the backups from when the volume was last here.
         raise Conflict(
             f"name the backup to restore: the newest, {last.stored}, is in the directory of node {last.node_id}."
             f" The newest one that node {node_id} can read is {candidates[0].name}"
@@ -48,7 +51,11 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
 
 
 def require_loader(call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None) -> str:
-    """Return the app that mounts `volume`, and may load the schedule's dumps on that node. Raises ApiError."""
+    """Return the app that will load the dump into `volume`.
+
+    The app must mount the volume, and the volume must be on `node_id`. Raises ApiError if these conditions are not met,
+    or if the user lacks permission.
+    """
     if (name := parse_name(backup or "")) is not None:
         spec = add_loader(call.state, spec, name.dump)
     if spec.dump is None:
@@ -71,7 +78,7 @@ def require_loader(call: Call, spec: BackupSpec, volume: Volume, node_id: str, b
 async def restore_dump(
     call: Call, spec: BackupSpec, volume: Volume, app: str, backup: str, require_undo: bool
 ) -> LoadedDump:
-    """Load a dump in the app from `require_loader`. Raises VolumeError."""
+    """Load a dump by running the load command in `app`, which comes from `require_loader`. Raises VolumeError."""
     request = RestoreDumpRequest(
         schedule=spec.name, backup=backup, volume=volume.name, app=app, require_undo=require_undo
     )

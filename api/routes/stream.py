@@ -1,4 +1,4 @@
-"""Events: a list of the stored ones, and streams of new ones as Server-Sent Events and over a WebSocket."""
+"""API routes to list past cluster events, and to stream new ones as Server-Sent Events or over a WebSocket."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ PARAMETERS = (
 class EventsAnswer(Struct, frozen=True):
     """Stored events, oldest first.
 
-    By default these are the newest events. With `since`, they are the first ones after it, so that a client that
-    continues from the last id of each response misses none. An event of type `gap` replaces events that are no longer
-    stored.
+    By default these are the newest events. With `since`, they are the events that directly follow that ID, so that a
+    client that continues from the last id of each response misses none. An event of type `gap` replaces events that are
+    no longer stored.
     """
 
     events: list[EventItem]

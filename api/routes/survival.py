@@ -1,4 +1,4 @@
-"""What stops if a machine dies: for a stack, and for a node."""
+"""API routes for failure impact analysis: what would stop if a machine failed, per stack and per node."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def _judge(
             loss = MachineLoss(state, node_id, voters=voters, homeless=homeless[node_id], find_copies=find_copies)
             fates = loss.list_fates(apps, volumes)
             yield from (each for each in fates if each.kind != "volume" or sees_volumes.holds(each.namespace))
-            # It is the same for each node.
+            # The impact on domains is the same for every node, so report it once.
             if number == 0 and any(app.spec.routes for app in apps):
                 yield loss.judge_domains()
 
@@ -45,7 +45,7 @@ async def _judge(
 
 
 async def get_stack_survival(call: Call) -> Response:
-    """Get the impact on a stack of the failure of each machine that has its replicas or its data."""
+    """Get how a stack would be affected by the failure of each machine that holds its replicas or data."""
     apps = require_visible_apps(call)
     return Response(await _judge(call, list_holders(call.state, apps), apps))
 

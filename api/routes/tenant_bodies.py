@@ -1,4 +1,4 @@
-"""What clients send to create and change tenants."""
+"""Request bodies for creating and updating tenants."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ DisplayName = Annotated[str, Meta(min_length=1, max_length=100)]
 
 
 class TenantBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A new tenant.
+    """The request to create a tenant.
 
     Attributes:
-        id: by default made from the name.
-        namespaces: they need not exist yet.
-        owner_id: by default you.
-        defaults: for containers and volumes that ask for nothing.
+        id: derived from the name by default.
+        namespaces: the tenant's namespaces, which do not have to exist yet.
+        owner_id: the user who owns the tenant. Defaults to you.
+        defaults: the resource defaults for containers and volumes that specify none.
     """
 
     name: DisplayName
@@ -37,13 +37,13 @@ class TenantBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     labels: dict[str, str] = field(default_factory=dict)
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field and message; in the other bodies, too."""
+        """Yield a (field, message) pair for each validation error that the field types cannot catch."""
         yield from _within("resource_quotas", self.resource_quotas)
         yield from _within("defaults", self.defaults)
 
 
 class QuotasBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Quotas to change: those that are left out stay, and null lifts one."""
+    """The request to update a tenant's quotas. Omitted quotas are unchanged, and null removes a quota."""
 
     cpu_limit: Annotated[float, Meta(ge=0)] | UnsetType | None = UNSET
     memory_limit: Memory | UnsetType | None = UNSET
@@ -59,7 +59,7 @@ class QuotasBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class TenantUpdate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The fields to change. Of the quotas, those that are left out stay, and null lifts one."""
+    """The request to update a tenant. Omitted fields and quotas are unchanged, and null removes a quota."""
 
     name: DisplayName | None = None
     isolation_level: Isolation | None = None
@@ -75,14 +75,14 @@ class TenantUpdate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class NamespaceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`move`: whether another tenant may lose the namespace."""
+    """The request to add a namespace to a tenant. Set `move` to allow taking it from another tenant."""
 
     namespace: Name
     move: bool = False
 
 
 class MemberBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A member. With a `password`, the user is created, and belongs to the tenant."""
+    """The request to add a member to a tenant. With a `password`, a new user is created who belongs to the tenant."""
 
     username: Username
     role: TenantRole = "viewer"

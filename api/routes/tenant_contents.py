@@ -1,4 +1,4 @@
-"""The operations that delete everything in a tenant's namespaces."""
+"""Plans the cascading deletion of everything in a tenant's namespaces."""
 
 from __future__ import annotations
 
@@ -18,12 +18,16 @@ assert {*_TABLES, *_DATA} == NAMED_TABLES, "deletions would leave something behi
 
 
 def deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operation]:
-    """List the deletions in an order that the cluster accepts. Services of apps end with them."""
+    """Yield the DELETE operations for a tenant's objects, in an order that the cluster accepts.
+
+    Services that belong to apps are skipped, because they are deleted with their apps.
+    """
     tables = _TABLES + _DATA if volumes else _TABLES
     for table in tables:
         keys = list_keys(state, table, *tenant.namespaces)
         if table == "volumes":
-            # They would be gone with their volume, and their own deletion would then fail the batch.
+            # Delete automatic snapshots first. Deleting their volume removes them too, so a later deletion of them
+            # would fail the batch.
             keys.sort(key=lambda key: not state.volumes[key].is_automatic_snapshot)
         for key in keys:
             namespace = find_namespace(state, table, key)

@@ -1,4 +1,7 @@
-"""Tenants: teams with namespaces, members and quotas of their own. Their owners manage the members."""
+"""API routes for tenants: teams with their own namespaces, members and quotas.
+
+A tenant's owner manages its members.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +87,7 @@ class TenantMessage(Struct, frozen=True, kw_only=True):
 
 
 def _visible(context: ReadContext, key: str) -> bool:
-    """Tenants are visible to their members, and to users who may see the whole cluster."""
+    """Return whether the user is the tenant's owner or a member, or may read tenants cluster-wide."""
     tenant, user_id = context.state.tenants[key], context.identity.user_id
     return context.identity.reach(_READ).everywhere or user_id == tenant.owner_id or user_id in tenant.members
 
@@ -104,7 +107,7 @@ TENANT = Noun(
 
 
 def _seen(call: Call) -> Tenant:
-    """The tenant in the path. Raises NotFound, also if the user may not see it."""
+    """Return the tenant named in the request path. Raises NotFound if it is missing or hidden from the user."""
     tenant_id = call.path["tenant_id"]
     tenant = call.state.tenants.get(tenant_id)
     if tenant is None or not _visible(call.read_context, tenant_id):
@@ -113,10 +116,13 @@ def _seen(call: Call) -> Tenant:
 
 
 def _managed(call: Call) -> Tenant:
-    """The tenant in the path, of which the user must be the owner or an admin. Raises NotFound, PermissionDenied."""
+    """Return the tenant named in the request path, after checking that the user is its owner or an admin.
+
+    Raises NotFound or PermissionDenied.
+    """
     tenant = _seen(call)
     identity = call.identity
-    # A key acts as the owner only if it was created with all of the owner's rights in the tenant.
+    # A key acts as the owner only if it was created with all of the owner's permissions in the tenant.
     is_unrestricted = all(key.tenants.get(tenant.id) == Role.ADMIN for key in identity.keys)
     if identity.user_id != tenant.owner_id or not is_unrestricted:
         identity.authorise(_UPDATE)
@@ -124,12 +130,12 @@ def _managed(call: Call) -> Tenant:
 
 
 def _is_in_use(state: State, namespace: str) -> bool:
-    """Whether the namespace has content, or a role or a network policy refers to it."""
+    """Return whether the namespace contains objects, or a role or a network policy refers to it."""
     scope = f"namespace/{namespace}"
     return (
         namespace == DEFAULT
         or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
-        # Tasks and runs have specs, and alerts are about other rows.
+        # Tasks and runs are covered by their specs, and alerts only refer to other rows.
         or any(
             state.get_members(each, namespace) for each in (*lookups.IN_NAMESPACE.values(), lookups.PREVIEWS_BY_STACK)
         )
@@ -137,7 +143,10 @@ def _is_in_use(state: State, namespace: str) -> bool:
 
 
 def _authorise_taking(call: Call, namespaces: Iterable[str]) -> None:
-    """Raises PermissionDenied if a tenant would get a namespace in use, in which the client lacks rights."""
+    """Raise PermissionDenied if any of `namespaces` is in use and the caller lacks admin permissions in it.
+
+    Called before the namespaces are assigned to a tenant, whose owner gains those permissions.
+    """
     used = [name for name in namespaces if call.state.find_tenant(name) is not None or _is_in_use(call.state, name)]
     delegation.require_rights(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
 
@@ -214,7 +223,10 @@ async def delete_tenant(call: Call) -> Response:
 
 
 async def add_namespace(call: Call) -> Response:
-    """Add a namespace to a tenant. Its owner may add namespaces that nothing uses or refers to, an admin any."""
+    """Add a namespace to a tenant.
+
+    The tenant's owner may only add a namespace that nothing uses or refers to. An admin may add any namespace.
+    """
     tenant, body = _managed(call), await call.decode_body(NamespaceBody)
     previous = call.state.find_tenant(body.namespace)
     if body.move:
@@ -249,7 +261,10 @@ async def remove_namespace(call: Call) -> Response:
 
 
 async def update_quotas(call: Call) -> Response:
-    """Update the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers stay."""
+    """Update the quotas of a tenant.
+
+    Omitted quotas are unchanged, and null removes a quota. Running containers are not affected.
+    """
     body = await call.decode_body(QuotasBody)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
@@ -264,12 +279,12 @@ async def get_usage(call: Call) -> Response:
 
 
 async def suspend_tenant(call: Call) -> Response:
-    """Stop the containers of a tenant. Specs and data stay, and nothing new can be created."""
+    """Suspend a tenant, which stops its containers. Specs and data are kept, and nothing new can be created."""
     return await _suspend(call, suspended=True)
 
 
 async def resume_tenant(call: Call) -> Response:
-    """Start the containers of a suspended tenant again."""
+    """Resume a suspended tenant, which starts its containers again."""
     return await _suspend(call, suspended=False)
 
 
@@ -281,7 +296,7 @@ async def _suspend(call: Call, *, suspended: bool) -> Response:
 
 
 async def set_member(call: Call) -> Response:
-    """Give a user a role in a tenant, or create a user for it."""
+    """Give a user a role in a tenant, optionally creating the user."""
     tenant, body = _managed(call), await call.decode_body(MemberBody)
     delegation.authorise_grant(call, grants.of_namespaces(body.role, tenant.namespaces), what="a member")
     commands: list[AnyCommand] = []

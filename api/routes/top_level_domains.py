@@ -1,7 +1,7 @@
-"""Tells which names of namespaces would hide public or local domains from containers.
+"""Detects namespace names that would shadow public or local DNS domains inside containers.
 
-Containers find the service `example` of a namespace `com` as ``example.com``. top_level_domains.txt has the names of
-three or more ASCII letters in IANA's root zone, from the ICANN section of the Public Suffix List of December 2026.
+Containers resolve the service `example` in a namespace `com` as ``example.com``. top_level_domains.txt lists the names
+of three or more ASCII letters in IANA's root zone, from the ICANN section of the Public Suffix List of December 2026.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 _PRIVATE = "consul corp example home internal intranet invalid lan local localdomain localhost private svc test"
-"""Endings that are reserved, or usual in private networks."""
+"""Domain suffixes that are reserved, or common in private networks."""
 
 
 @cache
@@ -19,5 +19,8 @@ def _read_names() -> frozenset[str]:
 
 
 def is_top_level_domain(name: str) -> bool:
-    """Return whether `name` is in use as one. All names of two letters count, because they are kept for countries."""
+    """Return whether `name` is a top-level domain.
+
+    Every two-letter name counts, because those are reserved for countries.
+    """
     return (len(name) == 2 and name.isalpha()) or name.startswith("xn--") or name in _read_names()

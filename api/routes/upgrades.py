@@ -1,4 +1,4 @@
-"""Upgrades of all nodes to the program of one."""
+"""API routes for rolling upgrades, which bring all nodes to the Hivemind version that one of them runs."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from consensus.rights.access import Access
 
 
 class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The order to upgrade the cluster.
+    """The request to upgrade the cluster.
 
     Attributes:
-        source: the node whose program all nodes get; by default the one with the newest program.
-        dry_run: only check the cluster, and answer what would be done.
+        source: the node whose Hivemind build is installed on all nodes. Defaults to the node with the newest build.
+        dry_run: whether to only check the cluster, and report what would be done.
     """
 
     source: str | None = None

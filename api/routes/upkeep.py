@@ -1,4 +1,4 @@
-"""Maintenance of the cluster: transfer of the leadership, backups of the replicated state, and timestamp repair."""
+"""API routes for cluster maintenance: leadership transfer, backups of the Raft state, and timestamp repair."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ BACKUP_TYPE = "application/octet-stream"
 
 
 class TransferBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A transfer of the leadership. `node`: the new leader; by default the voter whose log is most complete."""
+    """The request to transfer leadership. `node` is the new leader, by default the voter with the most complete log."""
 
     node: str | None = None
 
 
 class LeaderAnswer(Struct, frozen=True):
-    """The result of a change of the leader."""
+    """The result of a leadership transfer."""
 
     leader: str
     previous_leader: str | None
@@ -40,17 +40,17 @@ class TimestampCorrection(Struct, frozen=True):
 
 
 async def correct_timestamps(call: Call) -> Response:
-    """Set back the timestamps that a wrong clock has dated in the future.
+    """Correct stored timestamps that are in the future because a clock was wrong.
 
-    API keys and join tokens with such a creation time keep their lifetime, and so expire earlier. This cannot be
-    undone: check first that the clocks are right.
+    API keys and join tokens with such a creation time keep their lifetime, and therefore expire earlier. This cannot be
+    undone, so check first that the clocks are right.
     """
     future_s = await trio.to_thread.run_sync(find_future_s, call.state, call.now_s)
     if not future_s and not clock.CLOCK.error_s:
         return Response(TimestampCorrection(0, "No timestamp is in the future"))
     if clock.CLOCK.error_s or not clock.CLOCK.is_trusted:
         raise Conflict("this node's clock is wrong or has just changed: check it, and try again in 5 minutes")
-    # If the time of the clock's correction is known, what has happened since then stays later.
+    # If it is known when the clock was corrected, rewind to before that moment, so that later events keep their order.
     to_s = min(call.now_s, clock.get_steps().convert_s(max(future_s), call.now_s)) - 1.0
     await call.propose(RewindTimes(after_s=call.now_s + AHEAD_S, to_s=to_s))
     return Response(TimestampCorrection(len(future_s), "Timestamps corrected. The alert ends within a minute"))

@@ -1,4 +1,7 @@
-"""Users and their roles. Users may change their own password; everything else requires an admin."""
+"""API routes for users and their roles.
+
+Users may change their own password. Everything else requires an admin.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ Password = Annotated[str, Meta(min_length=8, max_length=256)]
 
 
 class UserBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new user."""
+    """The request to create a user."""
 
     username: Username
     password: Password
@@ -43,10 +46,11 @@ class UserBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PasswordBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new password. `current_password` is required if you change your own.
+    """The request to set a password. `current_password` is required to change your own.
 
     Attributes:
-        keep_api_keys: whether the user's API keys stay valid. Whoever knew the old password may have created some.
+        keep_api_keys: whether the user's API keys stay valid. Anyone who knew the old password may have created API
+            keys with it.
     """
 
     password: Password
@@ -64,8 +68,9 @@ class UserItem(Struct, frozen=True, kw_only=True):
     """A user.
 
     Attributes:
-        issuer: of the login provider at which the user logs in; null for a user with a password.
-        lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
+        issuer: the issuer of the user's single sign-on provider, or null for a user with a password.
+        lapse: for a single sign-on user, why their API keys and git-deployed stacks currently do not work. Null if they
+            work.
         totp: whether the user has enabled two-factor authentication.
     """
 
@@ -110,14 +115,17 @@ USER = Noun(
 
 
 async def _hash_password(call: Call, username: str, password: str) -> str:
-    """The hash of a new password. Raises InvalidRequest if the password is weak."""
+    """Hash a new password. Raises InvalidRequest if the password is weak."""
     if (weakness := find_weakness(password, username)) is not None:
         raise InvalidRequest(f"password: {weakness}")
     return await call.deps.passwords.hash(password)
 
 
 async def make_user(call: Call, username: str, password: str, *, role: str, tenant: str = "") -> User:
-    """The row of a new user. Raises InvalidRequest if the password is weak, or the name is of a provider's form."""
+    """Build the row for a new user.
+
+    Raises InvalidRequest if the password is weak, or if the username ends in `@` and the name of a login provider.
+    """
     if "@" in username and (provider := username.rpartition("@")[2].lower()) in call.state.login_providers:
         raise InvalidRequest(f"username: expected another ending: @{provider} is for the users of that login provider")
     return User(
@@ -132,7 +140,7 @@ async def make_user(call: Call, username: str, password: str, *, role: str, tena
 
 
 def _require_rights_of(call: Call, user: User) -> None:
-    """Raises PermissionDenied if `user` may do something that the client may not."""
+    """Raise PermissionDenied if `user` has a permission that the caller lacks."""
     delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
 
 
@@ -148,8 +156,8 @@ async def create_user(call: Call) -> Response:
 async def delete_user(call: Call) -> Response:
     """Delete a user.
 
-    The user's automations stop with an alert if they run external code, send data out or have node access. You become
-    the owner of the others. `warnings` names each object.
+    Automations that the user owns are stopped, with an alert, if they run external code, send data out or have node
+    access. You become the owner of the user's other automations. `warnings` names each affected object.
     """
     user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:
@@ -163,7 +171,10 @@ async def delete_user(call: Call) -> Response:
 
 
 async def set_password(call: Call) -> Response:
-    """Set the password of a user, which revokes the user's tokens and API keys. Your own needs the current one."""
+    """Set the password of a user, which revokes the user's tokens and API keys.
+
+    Changing your own password requires the current one.
+    """
     body = await call.decode_body(PasswordBody)
     if call.path["user_id"] == call.identity.user_id:
         await check_own_password(call, body.current_password, field="current_password")
@@ -183,7 +194,11 @@ async def set_password(call: Call) -> Response:
 
 
 async def check_own_password(call: Call, password: str | None, *, field: str) -> None:
-    """Raises PermissionDenied, LockedOut. Wrong guesses count as at a login, or a stolen key could try without end."""
+    """Verify the caller's current password. Raises PermissionDenied or LockedOut.
+
+    Wrong guesses count towards the login lockout. Otherwise, a stolen API key could be used to guess the password
+    indefinitely.
+    """
     refusal = PermissionDenied(f"{field}: expected your current password")
     if password is None:
         raise refusal

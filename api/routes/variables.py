@@ -1,4 +1,4 @@
-"""Parses the text of a ``.env`` file, so that clients need no parser of their own."""
+"""The API route that parses a ``.env`` file, so that clients do not need their own parser."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from consensus.rights.access import Access
 
 
 class EnvFileBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Variables in the syntax of Docker Compose's ``.env``. References to the names in `keep` stay as they are."""
+    """A ``.env`` file to parse, in Docker Compose's syntax. References to the names in `keep` are not expanded."""
 
     text: Annotated[str, Meta(max_length=MAX_BYTES)]
     keep: Annotated[list[Annotated[str, Meta(max_length=512)]], Meta(max_length=1000)] = []
 
 
 class ParsedVariablesAnswer(Struct, frozen=True):
-    """The variables in their order.
+    """The parsed variables, in file order.
 
     Attributes:
-        warnings: name the lines that lose a part of their text.
-        expand: the variables whose values name one of `keep`. Set them with `expand`.
+        warnings: one message for each line whose text was partly dropped.
+        expand: the variables whose values refer to a name in `keep`. Set them with the `expand` option.
     """
 
     variables: dict[str, str]

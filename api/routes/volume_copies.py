@@ -1,4 +1,4 @@
-"""The copies of volumes on other nodes: how many there are, and the promotion of one."""
+"""API routes for replicated volumes: update the replication policy, and promote a replica to writer."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _POLICY_FIELDS = ("copies", "pooled", "max_loss", "failover", "sync_interval")
 
 
 class PolicyFields(Protocol):
-    """The fields of a body that make a volume's policy. None leaves a value as it is."""
+    """The request body fields that define a volume's replication policy. None leaves a value unchanged."""
 
     @property
     def copies(self) -> int | None: ...
@@ -56,14 +56,14 @@ class PolicyFields(Protocol):
 
 
 class VolumeChangeBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The changes to a local volume. Fields that are left out stay as they are.
+    """The request to update a local volume. Omitted fields are unchanged.
 
     Attributes:
-        copies: how many nodes have the data, with the writer. Copies beyond the number are deleted.
-        pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: the greatest lag at which a copy takes over by itself.
-        failover: `manual` if a copy takes over only when a user promotes it.
-        size: the limit of a volume that is in the storage pool or has no node yet; 0 for none.
+        copies: the number of nodes that hold the data, including the writer. Surplus replicas are deleted.
+        pooled: whether to keep the data in the storage pool even if the volume is not replicated.
+        max_loss: the maximum replication lag at which a replica is promoted automatically.
+        failover: `manual` disables automatic failover, so that only a user can promote a replica.
+        size: the size limit, or 0 for none. Applies to a volume that is in the storage pool or has no node yet.
         sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
@@ -79,7 +79,7 @@ class VolumeChanged(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The result of creating or changing a volume.
 
     Attributes:
-        warnings: what cannot be done as requested, and what the change does to apps and to other volumes.
+        warnings: the parts of the request that cannot be fulfilled, and the side effects on apps and other volumes.
     """
 
     name: str
@@ -88,11 +88,11 @@ class VolumeChanged(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PromotionBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The copy that takes over.
+    """The request to promote a volume replica to writer.
 
     Attributes:
-        node: by default the node with the newest copy.
-        dry_run: only say what would be lost.
+        node: the node whose replica is promoted. Defaults to the node with the newest replica.
+        dry_run: whether to only report which data would be lost.
     """
 
     node: str = ""
@@ -100,13 +100,13 @@ class PromotionBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PromotionAnswer(Struct, frozen=True, kw_only=True):
-    """A request to promote a replica. `replication` of the volume shows its progress and its result.
+    """The response to promoting a volume replica. The volume's `replication` field shows the progress and result.
 
     Attributes:
-        former_node_id: the writer that is replaced.
-        copies: as they were before the request.
-        loss: what the promotion loses, in words.
-        warnings: what must be checked first.
+        former_node_id: the writer node that is being replaced.
+        copies: the volume's replicas before the request.
+        loss: a description of the data that the promotion loses.
+        warnings: things to check before promoting.
     """
 
     name: str
@@ -119,7 +119,10 @@ class PromotionAnswer(Struct, frozen=True, kw_only=True):
 
 
 def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> VolumePolicy | None:
-    """Return `base` with the fields of `body`; None if it has none. Raises InvalidRequest."""
+    """Return the policy `base` with the fields set in `body` applied, or None if `body` sets none.
+
+    Raises InvalidRequest if the result is invalid, or the volume cannot have a policy.
+    """
     given: dict[str, Any] = {name: value for name in _POLICY_FIELDS if (value := getattr(body, name)) is not None}
     if not given:
         return None
@@ -134,7 +137,7 @@ def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> Volum
 
 
 async def update_volume(call: Call) -> Response:
-    """Change the number of copies, the failover policy or the size of a local volume.
+    """Update the replica count, failover policy or size of a local volume.
 
     Data that is not in the storage pool yet moves there when replication is enabled, which restarts its apps once.
     """
@@ -147,7 +150,7 @@ async def update_volume(call: Call) -> Response:
     elif policy is None:
         raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
     authorise_companions(call, volume)
-    # The command has all fields, so it would undo a change that another request makes meanwhile.
+    # The command sets every field, so without this check it would overwrite a concurrent change.
     call.depend_on("volume_policies", volume.name)
     await call.propose(SetVolumePolicy(policy or before, size=body.size))
     warnings = list(_warn_of_change(call.state, volume, body))
@@ -157,7 +160,7 @@ async def update_volume(call: Call) -> Response:
 
 
 def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Iterator[str]:
-    """`volume` is the row before the change."""
+    """Yield warnings about the requested size and pool changes. `volume` is the row from before the change."""
     if not is_in_pool(state, volume.name):
         yield from warn_of_size(state, volume.name)
         return
@@ -171,7 +174,7 @@ def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Ite
 def authorise_companions(call: Call, volume: Volume) -> None:
     """Raise PermissionDenied if the volume is mounted together with one that the user may not change.
 
-    Only apps of the first version can mount the volumes of other namespaces.
+    Only apps created by the first version of Hivemind can mount the volumes of other namespaces.
     """
     if call.reach.everywhere:
         return
@@ -185,9 +188,10 @@ def authorise_companions(call: Call, volume: Volume) -> None:
 
 
 async def promote_volume(call: Call) -> Response:
-    """Promote a replica, because the volume's node is lost or has lost the data. Unreplicated writes are missing.
+    """Promote a volume replica to writer, after the volume's node has failed or lost the data.
 
-    The volumes that are replicated with it are promoted, too. The request returns once the promotion is recorded.
+    Writes that were not yet replicated are lost. Volumes that are replicated together with this one are promoted too.
+    The request returns as soon as the promotion is recorded.
     """
     body = await call.decode_body(PromotionBody) if await call.has_body() else PromotionBody()
     context = call.read_context

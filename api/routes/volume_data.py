@@ -1,7 +1,8 @@
-"""The data of local volumes: usage, backup, restore, copies, snapshots and moves, through any node.
+"""API routes for the data of local volumes: usage, backup, restore, clones, snapshots and moves.
 
-Operations that replace a volume's data require that no container mounts it. The data goes to a new copy, and one
-command then makes that copy the volume's, and keeps the former one: see volume_undo.py.
+Any node can serve them. Operations that replace a volume's data require that no container mounts the volume. They write
+the data to a new copy. A single Raft command then switches the volume to that copy, and retains the previous one for
+undo: see volume_undo.py.
 """
 
 from __future__ import annotations
@@ -95,11 +96,12 @@ class RollbackBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RestoreBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The scheduled backup from which a volume is restored.
+    """The request to restore a volume from a scheduled backup.
 
     Attributes:
-        backup: the name of a stored backup, by default the newest.
-        require_undo: whether a dump is refused if the present data cannot be kept. By default the answer only says so.
+        backup: the name of a stored backup. Defaults to the newest.
+        require_undo: whether to refuse to load a dump if the current data cannot be retained for undo. By default, the
+            response only warns about that.
     """
 
     schedule: str
@@ -113,7 +115,7 @@ class MoveBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DataAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The data of a volume after it was replaced, copied or moved."""
+    """The location and size of a volume's data after it was replaced, copied or moved."""
 
     name: str
     node_id: str
@@ -124,16 +126,16 @@ class DataAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 async def confirm_writer(call: Call, volume: str) -> None:
-    """Confirm the state before files of a replicated volume are written. Raises Unavailable.
+    """Catch up with the Raft leader before writing files to a replicated volume. Raises Unavailable.
 
-    After a failover that this node has missed, the files would go to the former writer, and be lost.
+    If this node had missed a failover, the files would go to the former writer and be lost.
     """
     if volume in call.state.group_by_volume:
         await call.services.catch_up.prepare_write()
 
 
 def find_local(call: Call) -> Volume:
-    """Raises NotFound, Conflict."""
+    """Return the volume named in the request path. Raises NotFound, or Conflict if its type is not `local`."""
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
     if volume.type != "local":
         limit = "the cluster manages only the data of local volumes"
@@ -149,7 +151,10 @@ def require_node_id(volume: Volume) -> str:
 
 
 def find_schedule(call: Call, name: str) -> BackupSchedule:
-    """Return the schedule whose backups a request reads. Raises InvalidRequest, PermissionDenied."""
+    """Return the named backup schedule, after checking that the user has access to its namespace.
+
+    Raises InvalidRequest if there is no such schedule, or PermissionDenied.
+    """
     schedule = call.state.backup_schedules.get(call.resolve_key("backup_schedules", name))
     if schedule is None:
         raise InvalidRequest(f"schedule: there is no backup schedule {name!r}")
@@ -167,7 +172,10 @@ def find_snapshot(call: Call, volume: Volume, name: str) -> Volume:
 
 
 def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
-    """Raises Conflict if the volume cannot get other data on `node_id` now. `other_way` ends the advice."""
+    """Raise Conflict if containers that use the volume prevent replacing its data on `node_id`.
+
+    `other_way` suggests an alternative, and is appended to the error message.
+    """
     name, users = volume.name, list_blocking_users(call.state, volume, node_id)
     if users and all(task.is_ended_attempt for task in users):
         argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
@@ -186,7 +194,7 @@ def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way:
 
 
 def _refuse_changes(call: Call, volume: Volume, node_id: str) -> None:
-    """Raises Conflict if an operation that the request has waited for has moved the volume, or started its apps."""
+    """Raise Conflict if the volume was moved, deleted or mounted while the request was waiting."""
     present = call.state.volumes.get(volume.name)
     if present is None or present.node_id != volume.node_id:
         raise Conflict(f"volume {volume.name!r} was moved or deleted while the request waited: try again")
@@ -201,7 +209,7 @@ async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
         try:
             await call.deps.nodes.call(node_id, ARRIVED, name)
         except VolumeUnreachable as error:
-            # The result of the operation stands. The node cleans up by itself when its daemon starts again.
+            # The operation's result is still valid. The node cleans up automatically when its daemon restarts.
             log.warning("volume_arrival_not_told", volume=name, node=node_id, reason=str(error))
 
 
@@ -223,7 +231,7 @@ async def usage(call: Call) -> Response:
 
 
 def read_compression(call: Call) -> Compression:
-    """The query's parameter COMPRESSION. Raises InvalidRequest."""
+    """Parse the `compression` query parameter. Raises InvalidRequest if it is not gzip or zstd."""
     text = call.query.text("compression") or "zstd"
     compression = next((name for name in MEDIA_TYPES if name == text), None)
     if compression is None:
@@ -250,7 +258,7 @@ async def restore(call: Call) -> Response:
 
 
 async def sync(call: Call) -> Response:
-    """Copy the edits of a folder to a volume, except over files that containers have changed.
+    """Sync a local folder's edits to a volume, without overwriting files that containers have changed.
 
     The body is a compressed tar archive with ``index.json``, which describes the folder, and the contents of the
     edited files, named by their SHA-256. `hivemind stack deploy` sends it.
@@ -274,7 +282,8 @@ async def sync(call: Call) -> Response:
 async def restore_stored(call: Call) -> Response:
     """Restore a volume from a scheduled backup, by default the newest.
 
-    An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must be running.
+    Restoring an archive requires that no container mounts the volume. A dump is loaded by a command in the app, which
+    must be running.
     """
     volume, body = find_local(call), await call.decode_body(RestoreBody)
     schedule = find_schedule(call, body.schedule)
@@ -313,7 +322,10 @@ async def _restored(
     *,
     remark: str = "",
 ) -> Response:
-    """Fill a new copy, and make it the volume's. `cause` is that of `Undo`."""
+    """Write new data with `fill`, switch the volume to it, and return the response.
+
+    `cause` describes the operation, and is stored in the `Undo` record.
+    """
     title = f"{cause} for volume {short(volume.name)}"
     async with taking_volume(call, volume.name, node_id, title), _arriving(call, node_id, volume.name):
         _refuse_changes(call, volume, node_id)
@@ -334,7 +346,7 @@ async def _restored(
 
 
 async def reset_volume(call: Call) -> Response:
-    """Continue with an empty volume, because its data is missing or its node is offline. No data is deleted."""
+    """Reset a volume to empty, for when its data is missing or its node is offline. No data is deleted."""
     volume = find_local(call)
     message = _join("Volume starts empty.", describe_absent(call.state, volume), mention_archive(call.state, volume))
     await call.propose(ResetVolume(volume.name))
@@ -342,11 +354,12 @@ async def reset_volume(call: Call) -> Response:
 
 
 def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
-    """Return the node that has the data; if there is none or it is gone, the requested one, by default any.
+    """Return the node on which to restore a volume's data.
 
-    Another node may also be requested while the data is missing.
+    This is normally the node that has the data. If there is no such node, or it is lost or has left, use the
+    `requested` node, or by default any suitable one. A different node may also be requested while the data is missing.
 
-    Raises InvalidRequest, Conflict.
+    Raises InvalidRequest or Conflict if the requested node cannot be used.
     """
     nodes = call.state.nodes
     if requested is not None and requested not in nodes:
@@ -366,9 +379,10 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
 
 
 def _choose_any_node(call: Call, volume: Volume) -> str:
-    """Return this node, or another one if this one is not for the volume's tenant, or cannot have a storage pool.
+    """Choose a node for a volume that has none, preferring the local node.
 
-    A deploy fills its folders before the cluster knows whether they belong in the pool.
+    Skip nodes that the volume's tenant may not use, and avoid nodes that cannot have a storage pool: a deploy fills its
+    folder volumes before the cluster knows whether they belong in the pool.
     """
     own = call.deps.cluster.node_id
     ready = sorted(node.id for node in call.state.nodes.values() if node.schedulable)
@@ -394,7 +408,7 @@ async def take_snapshot(call: Call) -> Response:
 
 async def _copied(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
     node_id = require_node_id(source)
-    # The data is copied before the volume is created in the state, so its key is needed already here.
+    # The data is copied before the volume's row is created, so compute its key now.
     name = find_or_make_key(map_namespaces(call.state, "volumes"), source.namespace, body.name)
     if name in call.state.volumes:
         raise Conflict(f"volume {body.name!r} already exists")
@@ -482,7 +496,7 @@ async def _move_in_use(call: Call, volume: Volume, node_id: str) -> Response:
     try:
         contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     except VolumeError as error:
-        # The move is done all the same.
+        # The move has succeeded anyway.
         contents, message = VolumeContents(0, 0), f"{message}. Its size is unknown: {error}"
     warnings = warn_of_move(call.state, [volume.name, *others], volume.node_id, node_id)
     return _done(call, volume.name, node_id, contents, message, warnings=warnings)

@@ -1,4 +1,7 @@
-"""Single files of local volumes and their snapshots: list, download, upload. They need the rights of a backup."""
+"""API routes to list, download and upload individual files in local volumes and their snapshots.
+
+They require the same permission as downloading a backup.
+"""
 
 from __future__ import annotations
 
@@ -22,16 +25,17 @@ from runtime.volumes.gateway import LIST_FILES, FileRequest
 
 _BYTES = "application/octet-stream"
 _LAST_S = 253402300799.0
-"""The end of the year 9999. Containers can give their files any time."""
+"""The latest timestamp that is shown, the end of the year 9999. Containers can set arbitrary file times."""
 
 
 class VolumeFile(Struct, frozen=True, kw_only=True):
     """A file in a volume.
 
     Attributes:
-        size: in bytes.
-        version: changes with the file. An upload that names it fails if the file has changed since.
-        target: of a link; links are never followed.
+        size: the size in bytes.
+        version: a value that changes whenever the file does. An upload that passes it fails if the file has changed
+            since.
+        target: the target of a symbolic link. Links are never followed.
     """
 
     name: str
@@ -43,7 +47,10 @@ class VolumeFile(Struct, frozen=True, kw_only=True):
 
 
 class VolumeDirectory(Struct, frozen=True, kw_only=True):
-    """A directory of a volume. `files` has at most 5,000 of `total`: the directories first, then by name."""
+    """A directory listing of a volume.
+
+    `files` has at most 5,000 of the `total` entries, with directories first, and then sorted by name.
+    """
 
     path: str
     files: list[VolumeFile]
@@ -51,7 +58,7 @@ class VolumeDirectory(Struct, frozen=True, kw_only=True):
 
 
 class UploadedFile(Struct, frozen=True, kw_only=True):
-    """The file after an upload. `message` says whether the data from before is kept."""
+    """The response to a file upload. `message` says whether the previous data is retained."""
 
     file: VolumeFile
     message: str

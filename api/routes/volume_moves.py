@@ -1,4 +1,7 @@
-"""Moves of volumes in the storage pool, which the nodes carry out while apps run. `volume_data.move` begins them."""
+"""Live migration (handover) of volumes in the storage pool, and the API route that cancels it.
+
+The nodes move the data while the apps keep running. `volume_data.move` starts a move.
+"""
 
 from __future__ import annotations
 
@@ -20,20 +23,26 @@ from consensus.store.state import State
 
 
 def needs_handover(state: State, volume: Volume, to: str) -> bool:
-    """Return whether the volume moves by a handover, and not as an archive, for which its apps must be stopped."""
+    """Return whether the volume should be moved live, by a handover.
+
+    Otherwise it is transferred as an archive, which requires stopping its apps.
+    """
     group = find_group(state, volume.name)
     if group is not None and (group.mirrors or group.handover is not None):
         return True
     if volume.snapshot or not is_in_pool(state, volume.name) or _list_unpooled(state, volume):
         return False
-    # An archive also reaches a node without a pool, or one in maintenance.
+    # An archive can also be sent to a node that has no pool or is in maintenance.
     is_possible = can_have_pool(state, to) and state.nodes[to].schedulable
     has_data = bool(list_with_data(state, [volume.name], str(volume.node_id)))
     return has_data and (is_possible or bool(list_active_users(state, volume.name)))
 
 
 def suggest_pool(state: State, volume: Volume) -> str:
-    """Return the end of a refusal to move a volume that is in use: how it could move all the same; "" if it cannot."""
+    """Return advice on enabling a live move, to append to the error about a volume that is in use.
+
+    The result is empty if a live move is not possible.
+    """
     names = _list_unpooled(state, volume) if records_copies(state) and not volume.snapshot else []
     commands = [
         f"`hivemind volume update {in_command(name, state.volumes[name].namespace)} --pooled`" for name in names
@@ -42,16 +51,18 @@ def suggest_pool(state: State, volume: Volume) -> str:
 
 
 def _list_unpooled(state: State, volume: Volume) -> list[str]:
-    """Return those of the volume and the ones mounted with it whose data is outside of the pool."""
+    """List the volumes, among this one and those mounted with it, whose data is outside the storage pool."""
     names = list_with_data(state, find_companions(state, volume.name), str(volume.node_id))
     return [name for name in names if not is_in_pool(state, name)]
 
 
 async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
-    """Move the volume's group to node `to`, and return the other volumes in it. The move outlasts the request.
+    """Move the volume's group to node `to`, wait for the move, and return the group's other volumes.
+
+    The move continues even if the request ends.
 
     Raises:
-        ApiError: the move was refused, given up or cancelled, or this daemon stops.
+        ApiError: the move was refused, abandoned or cancelled, or this daemon is stopping.
     """
     authorise_companions(call, volume)
     await call.propose(BeginHandover(volume.name, to))
@@ -73,7 +84,10 @@ async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
 
 
 async def cancel_volume_move(call: Call) -> Response:
-    """Cancel the move of a volume in the storage pool. It stays on its node, where stopped apps start again."""
+    """Cancel the move of a volume in the storage pool.
+
+    The volume stays on its current node, and any apps that the move had stopped restart there.
+    """
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
     authorise_companions(call, volume)
     name, group = short(volume.name), find_group(call.state, volume.name)

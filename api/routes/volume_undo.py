@@ -1,4 +1,4 @@
-"""What an order that replaces a volume's data would lose, and the way back from it."""
+"""API routes to preview an operation that replaces a volume's data, and to undo such an operation."""
 
 from __future__ import annotations
 
@@ -34,24 +34,25 @@ _ORDERS = ("restore", "rollback", "reset", "undo")
 
 
 class UndoBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The data that a volume goes back to.
+    """The request to undo a replacement of a volume's data.
 
     Attributes:
-        kept_copy: the id of the copy, as a preview has shown it; by default the data from before the last replacement.
+        kept_copy: the ID of the retained copy to go back to, as shown by a preview. Defaults to the data from before
+            the last replacement.
     """
 
     kept_copy: str | None = None
 
 
 class ReplacementAnswer(Struct, frozen=True, kw_only=True):
-    """What an operation would do to the data of a volume.
+    """A preview of how a restore, rollback, reset or undo would affect a volume's data.
 
     Attributes:
-        source: the name of the backup or the snapshot, or the id of the kept copy, that the operation uses.
+        source: the name of the backup or snapshot, or the ID of the retained copy, that the operation would use.
         data_at: the time of the data in `source`.
-        loses_data: whether the volume has data, which the operation replaces.
-        is_kept: whether that data is kept.
-        message: all of this in sentences.
+        loses_data: whether the volume has data that the operation would replace.
+        is_kept: whether the replaced data would be retained.
+        message: a human-readable summary of these fields.
     """
 
     name: str
@@ -64,9 +65,14 @@ class ReplacementAnswer(Struct, frozen=True, kw_only=True):
 
 
 class _Source(Struct, frozen=True):
-    """`title` begins a sentence. `at_s` is Unix time. `lack` says why the present data cannot be kept.
+    """The backup, snapshot or retained copy that would replace a volume's data.
 
-    `reach` is a sentence about later commits in a WAL archive. `is_partial`: it has only some of the files.
+    Attributes:
+        title: a description of the source, worded to start a sentence.
+        at_s: the Unix time of the source's data.
+        lack: why the volume's current data cannot be retained, if it cannot.
+        reach: a sentence about newer commits in a WAL archive, if there are any.
+        is_partial: whether the source contains only some of the volume's files.
     """
 
     name: str
@@ -79,7 +85,10 @@ class _Source(Struct, frozen=True):
 
 
 async def preview_replacement(call: Call) -> Response:
-    """Preview which data a restore, rollback, reset or undo would replace, and whether it is kept. Changes nothing."""
+    """Preview which data a restore, rollback, reset or undo would replace, and whether it would be retained.
+
+    Nothing is changed.
+    """
     volume, order = find_local(call), call.query.text("by") or "restore"
     if order not in _ORDERS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_ORDERS)}, got {order[:20]!r}")
@@ -120,7 +129,10 @@ async def preview_replacement(call: Call) -> Response:
 
 
 async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None:
-    """Return the data that the volume would get; None if it is a file, or none. Raises ApiError, VolumeError."""
+    """Return the source of the data that the operation `order` would put into the volume.
+
+    Returns None for a reset, and for a restore from an uploaded file. Raises ApiError or VolumeError.
+    """
     if order == "undo":
         copy, apps = _require_undo(call, volume, call.query.text("kept_copy")), _list_apps(call, volume)
         size = "" if copy.size is None else f" ({size_text(copy.size.size_bytes)})"
@@ -138,7 +150,7 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
     reach = await describe_archive_reach(call, volume, spec, backup, node_id)
     if not call.query.text("backup") and not (name.line and name.line == volume.restored_line):
-        # Sizes do not always tell an empty volume: a new database is as large as one with a few rows.
+        # Size alone does not reveal a backup of an empty volume: a new database is as large as one with a few rows.
         others = await warn_of_earlier_backups(call, find_schedule(call, schedule), unless_like=name)
         reach = f"{reach} Note that {others}.".lstrip() if others else reach
     if not is_dump(spec, backup):
@@ -174,7 +186,8 @@ async def undo_volume(call: Call) -> Response:
     """Undo the last restore, rollback, reset or folder deploy of a volume.
 
     Outside the storage pool, the undo of a deploy reverts only the files that the deploy changed.
-    The volume's apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
+    The volume's apps restart with the previous data. The current data is retained as well, so a second undo returns to
+    it.
     """
     volume = find_local(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
@@ -197,7 +210,7 @@ async def _revert_files(call: Call, volume: Volume, copy: KeptCopy) -> None:
             raise Conflict(f"the earlier files are on node {copy.node_id}, which is offline")
         request = UndoSyncRequest(volume.name, copy.node_id, copy.engine_name)
         await call.deps.nodes.call(require_node_id(volume), UNDO_SYNC, request)
-    # The volume has these files again.
+    # The files are back in the volume, so the retained copy is no longer needed.
     await call.propose(DeleteKeptCopy(copy.id))
 
 

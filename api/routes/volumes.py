@@ -1,4 +1,4 @@
-"""Volumes: list, create, delete."""
+"""API routes to list, get, create and delete volumes."""
 
 from __future__ import annotations
 
@@ -32,14 +32,15 @@ from consensus.store.names import find_or_make_key
 
 
 class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A new volume.
+    """The request to create a volume.
 
     Attributes:
         node: the node of a volume of type `local` or `hostpath`.
-        copies: how many nodes have the data of a local volume, with the writer; by default `volumes.copies`.
-        pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: the greatest lag at which a copy takes over by itself.
-        failover: `manual` if a copy takes over only when a user promotes it.
+        copies: the number of nodes that hold a local volume's data, including the writer. Defaults to the setting
+            `volumes.copies`.
+        pooled: whether to keep the data in the storage pool even if the volume is not replicated.
+        max_loss: the maximum replication lag at which a replica is promoted automatically.
+        failover: `manual` disables automatic failover, so that only a user can promote a replica.
         sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
@@ -80,7 +81,7 @@ def _make_item(context: ReadContext, key: str) -> VolumeItem:
     item = volume_item(state, volume, users.get(key, []), replication)
     if replication is None or not replication.fenced or context.cluster.leader_id is not None:
         return item
-    # The state is that of the last leader, and the writer's lease may have ended since.
+    # Without a leader the state may be stale, and the writer's lease may have expired since.
     copies = [replace(each, state="unknown") if each.state == "writing" else each for each in replication.copies]
     return replace(item, replication=replace(replication, copies=copies), message=item.message or _MAYBE_FENCED)
 
@@ -124,7 +125,10 @@ async def create(call: Call) -> Response:
 
 
 def _seal_passwords(call: Call, volume: Volume) -> Volume:
-    """`volume` with the passwords of its mount options encrypted, so that the log and backups do not have them."""
+    """Return `volume` with the passwords in its mount options encrypted.
+
+    This keeps the plaintext out of the Raft log and backups.
+    """
     seal = call.deps.seal
     if call.state.feature_level < FIELDS_SINCE[Volume, "access"] or not volume.has_password_to_seal:
         return volume

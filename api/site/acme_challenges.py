@@ -1,4 +1,7 @@
-"""``/.well-known/acme-challenge/TOKEN``: what ACME servers ask any node before they issue a certificate."""
+"""Serves ACME HTTP-01 challenges at ``/.well-known/acme-challenge/TOKEN``.
+
+An ACME server may send this request to any node before it issues a certificate.
+"""
 
 from __future__ import annotations
 

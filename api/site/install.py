@@ -1,6 +1,6 @@
-"""``/install`` and the paths below it: how a new machine gets Hivemind from a node, and reports its progress.
+"""Serves ``/install`` and its subpaths, where a new machine downloads Hivemind and reports its progress.
 
-They are outside of ``/api``, since people type the first into their shells, and only scripts ask for the others.
+These paths are outside ``/api`` because users type ``/install`` into a shell, and only scripts request the others.
 """
 
 from __future__ import annotations
@@ -22,15 +22,14 @@ PROGRAM = "/install/program"
 PROGRESS = "/install/progress"
 _MOST_CHARACTERS = 2000
 _HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
-"""The script has the host's name between quotes of the shell."""
+"""The allowed values of the Host header, which is inserted into a quoted string in the shell script."""
 _NONCE = re.compile(r"[0-9a-f]{32,64}")
 
 
 async def respond(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
-    """Return the reply to a request for SCRIPT or PROGRAM.
+    """Serve the install script (`SCRIPT`) or the Hivemind download (`PROGRAM`).
 
-    Raises:
-        InvalidRequest, MethodNotAllowed, consensus.errors.Unavailable.
+    Raises InvalidRequest, MethodNotAllowed or `consensus.errors.Unavailable`.
     """
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})
@@ -39,7 +38,8 @@ async def respond(installer: Installer, request: Request, trusted_proxies: Seque
         if _HOST.fullmatch(host) is None:
             raise InvalidRequest(f"the header Host: expected a name or an address, got {host!r}")
         if came_by_domain(request.scope):
-            # The script pins the cluster's CA and joins at the peer port, and the domain may lead to neither.
+            # The script pins the cluster's CA and joins on the peer port. The domain may offer neither, so use the
+            # node's own address.
             script = installer.script_for_own_address()
         else:
             script = installer.script(find_client_scheme(request.scope, trusted_proxies), host)
@@ -58,10 +58,9 @@ async def respond(installer: Installer, request: Request, trusted_proxies: Seque
 
 
 async def record_progress(deps: Deps, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
-    """Store how far a new cloud machine is with its installation, and return the address that it calls from.
+    """Record a new cloud machine's installation progress, and respond with the machine's source address.
 
-    Raises:
-        InvalidRequest, MethodNotAllowed, PermissionDenied, consensus.errors.Unavailable.
+    Raises InvalidRequest, MethodNotAllowed, PermissionDenied or `consensus.errors.Unavailable`.
     """
     if request.method != "POST":
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "POST"})

@@ -1,6 +1,6 @@
-"""``/logos/SOURCE/KEY/TEMPLATE``: the logos of the catalogue.
+"""Serves the logos of the app catalog's templates at ``/logos/SOURCE/KEY/TEMPLATE``.
 
-An ``<img>`` sends no token, so the path has a key that only the catalogue's users learn.
+An ``<img>`` request carries no token, so the path contains a secret key that only users of the catalog receive.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _HEADERS = {
 
 
 async def respond(services: Services, request: Request) -> Reply | None:
-    """Return the logo that `request` names; None for other paths and for a wrong key. Raises ApiError."""
+    """Serve the requested logo. Return None for other paths and for a wrong key. Raises ApiError."""
     parts = request.path.split("/")
     if len(parts) != 5 or parts[1] != "logos" or request.method not in ("GET", "HEAD"):
         return None

@@ -1,7 +1,7 @@
-"""``/v2/``: the cluster's image registry for users, as ``docker push`` and ``hivemind image push`` speak to it.
+"""Serves the cluster's image registry at ``/v2/``, for ``docker push`` and ``hivemind image push``.
 
-A repository begins with its namespace: ``shop/web``. Whoever may create apps in a namespace may push to it, and who may
-see them may pull.
+A repository name starts with its namespace, as in ``shop/web``. Pushing requires permission to create apps in that
+namespace, and pulling requires permission to view them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from runtime.registry.messages import TOKEN_USER, RegistryAnswer, RegistryCaller
 PUSH = Need(Access.OPERATE, "apps:create")
 PULL = Need(Access.VIEW, "apps:read")
 BODY_IDLE_S = 300.0
-"""How long a client may pause while it sends a blob, as at the node's registry on loopback."""
+"""The idle timeout for a blob upload. It matches that of the node's loopback registry."""
 
 
 def is_registry(path: str) -> bool:
@@ -34,7 +34,7 @@ def is_registry(path: str) -> bool:
 
 
 async def respond(dispatcher: Dispatcher, request: Request, caller: Caller) -> Reply:
-    """Return the reply to an HTTP request of a registry's client, also for errors."""
+    """Serve an HTTP request from a registry client. Errors are returned as registry error responses."""
     try:
         query = request.parse_query().values
     except ApiError as error:
@@ -48,7 +48,10 @@ async def respond(dispatcher: Dispatcher, request: Request, caller: Caller) -> R
 
 
 class _Body(AsyncIterator[bytes]):
-    """Raises RequestTimeout if the client pauses for BODY_IDLE_S: it may have gone without a word."""
+    """A request body that raises RequestTimeout after `BODY_IDLE_S` without data.
+
+    The client may have disappeared without closing the connection.
+    """
 
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces = pieces
@@ -60,7 +63,7 @@ class _Body(AsyncIterator[bytes]):
 
 
 async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
-    """Return the answer to a user's request, also for errors."""
+    """Authenticate and serve a registry request. Errors are returned as registry error responses."""
     try:
         return await _authenticate_and_serve(dispatcher, request, caller)
     except (ApiError, Exception) as error:
@@ -74,13 +77,14 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
     if is_manifest_push:
         await dispatcher.services.catch_up.prepare_write()
     elif request.method != "PATCH":
-        # Reads too: a pull that fails is not tried again, and one more round trip is little beside an image.
+        # Catch up for reads too: a failed pull is not retried, and one extra round trip is cheap compared with an
+        # image.
         await dispatcher.services.catch_up.prepare_leaderless()
     authorization = _convert_token_login(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
     authorise_request(identity, "the registry")
     identity.require_enrolled()
-    # A push sends several requests for each layer, so that only the last one, with the manifest, counts.
+    # A push sends several requests per layer, so only the final manifest upload counts against the rate limit.
     cost = int(is_manifest_push)
     dispatcher.admit(caller, "writes", cost=cost)
     dispatcher.charge(caller, identity, "writes", cost=cost)
@@ -90,7 +94,10 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
 
 
 def _convert_token_login(authorization: str | None) -> str | None:
-    """Return the header with a token that was sent as a password. Raises AuthenticationFailed."""
+    """Convert Basic credentials whose password is a token to a Bearer header. Other headers are unchanged.
+
+    Raises AuthenticationFailed.
+    """
     given = basic(authorization)
     return f"Bearer {given[1]}" if given is not None and given[0] == TOKEN_USER else authorization
 

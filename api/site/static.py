@@ -1,4 +1,7 @@
-"""Serves the files of the dashboard and the manual to everybody. Only the dashboard's API requests need credentials."""
+"""Serves the static files of the dashboard and the manual, without authentication.
+
+Only the dashboard's API requests need credentials.
+"""
 
 from __future__ import annotations
 
@@ -18,16 +21,19 @@ _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
-"""Pages load only files of this server, run no inline scripts, and cannot be embedded in other pages."""
+"""The default Content Security Policy: same-origin resources only, no inline scripts, and no framing."""
 _BASE = b'<base href="./">'
 
 
 _compressed = lru_cache(512)(compression.compress_now)
-"""The same files are sent again and again."""
+"""Cached compression, because the same files are served repeatedly."""
 
 
 class LazyFiles:
-    """Files that `make` returns in a worker thread, at the first request. Most nodes never serve their MiB of them."""
+    """Static files that are built lazily, by calling `make` in a worker thread on the first request.
+
+    The files take up megabytes, and most nodes never serve them.
+    """
 
     def __init__(self, make: Callable[[], Mapping[str, StaticFile]]) -> None:
         self._make = make
@@ -35,7 +41,7 @@ class LazyFiles:
         self._lock = trio.Lock()
 
     async def load(self) -> Mapping[str, StaticFile]:
-        """Return the files by path. Raises the errors of `make`; the next call tries again."""
+        """Return the files, keyed by path. Errors from `make` propagate, and the next call retries."""
         if self._files is None:
             async with self._lock:
                 if self._files is None:
@@ -44,9 +50,9 @@ class LazyFiles:
 
 
 def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
-    """Return the content security policy of a file.
+    """Return the Content Security Policy for a file.
 
-    `members`: returns the origins of all nodes, with which an app goes on when its own node ends.
+    `members` returns the origins of all nodes. A single-page app fails over to these when its own node goes down.
     """
     if not (file.app or file.framed):
         return _POLICY
@@ -61,7 +67,7 @@ def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
 
 
 def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
-    """Return the file at `path`, or the app whose pages are below its first part."""
+    """Return the file at `path`, falling back to the single-page app at the path's first segment."""
     file = files.get(path)
     if file is None:
         first = files.get(path[: path.find("/", 1)] if path.count("/") > 1 else path)
@@ -72,7 +78,7 @@ def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
 def respond(
     files: Mapping[str, StaticFile], request: Request, members: Callable[[], Iterable[str]] = tuple
 ) -> Reply | None:
-    """Return the reply with the file that `request` names; None if there is no such file.
+    """Serve the requested static file, or return None if there is no such file.
 
     Args:
         members: returns the origins of all nodes.
@@ -89,7 +95,7 @@ def respond(
     if file.app:
         # Relative links work at any depth, also behind a proxy that adds a prefix.
         body = body.replace(_BASE, b'<base href="%s">' % (b"../" * (request.path.count("/") - 1) or b"./"))
-    # Browsers keep the old headers of an unchanged file.
+    # Include the policy in the ETag, because browsers keep the cached headers of an unchanged file.
     tag = etags.make_etag(etags.digest_body(body + policy.encode()), "")
     headers = {
         "ETag": tag,

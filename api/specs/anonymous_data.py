@@ -23,10 +23,10 @@ from consensus.store.state import State
 
 
 async def warn_of_loss(call: Call, before: State, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """Return a warning for each app that gets new anonymous volumes, as far as that is known before it runs.
+    """Return a warning for each app that gets new anonymous volumes, as far as is known before it runs.
 
-    The `VOLUME` paths of an image are known if this node has the image, or from the app's present replicas. `before`
-    is the state from before the deploy.
+    An image's `VOLUME` paths are known if this node has the image, or from the app's current replicas. `before` is the
+    cluster state from before the deploy.
     """
     apps = [spec for spec in specs if isinstance(spec, AppSpec) and call.reach.holds(spec.namespace)]
     images = {
@@ -46,7 +46,7 @@ async def warn_of_loss(call: Call, before: State, specs: Iterable[WorkloadSpec])
         warnings.append(describe_unused(state, key, spec, paths))
         is_kept, app = state.feature_level >= ANONYMOUS_VOLUMES, before.apps.get(key)
         loss = describe_loss(state, key, spec, paths, is_kept=is_kept)
-        # Said once: the app's details and its stack's survival go on showing it.
+        # Warn only once. The app's details and its stack's failure impact report keep showing it.
         is_known = is_kept and app is not None and loss == describe_loss(state, key, app.spec, paths)
         warnings.append("" if is_known else loss)
     return list(filter(None, warnings))
@@ -65,8 +65,10 @@ async def _find_image_volumes(
 
 
 def warn_of_strategy(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
-    """Return a warning if the deployment is or will be a rolling update, because the replicas pass on anonymous
-    volumes."""
+    """Warn if anonymous volumes force a deployment to use a rolling update instead of the `requested` strategy.
+
+    New replicas inherit the anonymous volumes of the old ones, so the two cannot run side by side.
+    """
     app = state.apps.get(deployment.app)
     if app is None or deployment.in_place or not must_roll(state, app, target_spec(app, deployment), requested):
         return []

@@ -1,4 +1,4 @@
-"""Updates of an app to a new spec, which its update strategy rolls out."""
+"""Updates an app to a new spec: pins its images, and starts a deployment with the app's update strategy."""
 
 from __future__ import annotations
 
@@ -23,14 +23,17 @@ from consensus.queries.writers import describe_broken_limit
 
 
 class Update(Struct, frozen=True):
-    """`warnings`: what the update cannot do as requested."""
+    """The result of updating an app. `warnings` lists what could not be done as requested."""
 
     deployment_id: str
     warnings: list[str]
 
 
 async def pin_images(call: Call, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False) -> tuple[AppSpec, Pins]:
-    """Return `spec` with its digests, and the digests for its hooks. `pulls`: whether new images were requested."""
+    """Resolve the images of `spec` to digests. Return the pinned spec, and the digests for its hooks.
+
+    `pulls` says whether the user asked to pull new images.
+    """
     state, spec = call.state, image_pins.drop_stale_digests(spec, before)
     running, kept, warnings = RunningImages(state, [] if before is None else [before]), {}, []
     if before is not None and not pulls:
@@ -67,8 +70,7 @@ async def record(call: Call, command: CreateDeployment) -> Recorded:
 
 
 def list_update_warnings(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
-    """Return warnings about unresolved images, and about what the deployment cannot keep of the `requested`
-    strategy."""
+    """Return warnings about unresolved images, and about parts of the `requested` strategy that cannot be met."""
     deployment, app = call.state.deployments.get(recorded.deployment_id), call.state.apps.get(recorded.app)
     broken = "" if deployment is None or app is None else describe_broken_limit(call.state, app, deployment.strategy)
     replaced = [] if deployment is None else warn_of_strategy(call.state, requested or deployment.strategy, deployment)

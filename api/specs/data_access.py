@@ -1,5 +1,7 @@
-"""Who may use secrets and config files in containers and routes. Whoever chooses a container's program can read them
-there."""
+"""Permission checks for using secrets and config files in containers and routes.
+
+A user who controls a container's command can read everything mounted in it, so using them requires read permission.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +13,7 @@ from consensus.rights.access import Access
 
 
 def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:
-    """Check the permission to deploy or change `spec`. Raises PermissionDenied if it uses a secret or a config file
-    that the user may not read."""
+    """Raise PermissionDenied if `spec` uses a secret or a config file that the user may not read."""
     if call.identity.access >= Access.VIEW:
         return
     usable = {name for namespace, name in call.usable_secrets if namespace == spec.namespace}

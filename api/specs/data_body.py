@@ -1,4 +1,4 @@
-"""The values of secrets and the contents of config files in request bodies."""
+"""Decodes secret values and config file contents from request bodies."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from consensus.model.versions import MAX_BYTES, Encoding
 
 
 async def read(field: str, text: str, encoding: Encoding, *, allow_empty: bool = False) -> bytes:
-    """Return the bytes that `text` stands for.
+    """Decode `text` to bytes according to `encoding`, and check its size.
 
-    Raises InvalidRequest, whose message names `field` and never has the text.
+    Raises InvalidRequest, whose message names `field` but never includes the text.
 
-    Each step with a large value takes some milliseconds, so that other tasks of the event loop run between them.
+    Each step takes a few milliseconds for a large value, so this yields to the event loop between steps.
     """
     await trio.lowlevel.checkpoint()
     if encoding == "base64":

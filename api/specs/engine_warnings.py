@@ -1,4 +1,4 @@
-"""Warnings about what container engines make of a spec otherwise than its author may expect."""
+"""Warnings about spec settings that container engines ignore or treat in unexpected ways."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consensus.queries.runnable_images import explain_unrunnable_image
 
 
 def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
-    """Return the warnings about `spec` on the present nodes."""
+    """Return the engine, placement and port warnings for running `spec` on the current nodes."""
     ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
     of_ports = [*warn_of_domain_ports(call, [spec]), *warn_of_host_mode(call.state, [spec])]
     of_image = filter(None, [explain_unrunnable_image(call.state, spec)])
@@ -27,13 +27,19 @@ def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
 
 
 def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
-    """Return warnings about apps that publish the ports of domains, if one of `specs` has a domain."""
+    """Warn if an app or a service publishes a port that the nodes need for serving domains.
+
+    The check applies only if one of `specs` has a route with a domain.
+    """
     apps = {(spec.namespace, short(spec.name)): spec for spec in specs if isinstance(spec, AppSpec)}
     if not any(spec.routes for spec in apps.values()):
         return []
 
     def find_lasting_publisher(port: int) -> str | None:
-        """The state still has the ports that this very change takes away."""
+        """Return the app that will still publish `port` after this change, if any.
+
+        The cluster state still lists the ports that this change removes.
+        """
         key = call.state.find_publisher(PublishedPort(port, "tcp"))
         app = None if key is None else call.state.apps.get(key)
         coming = None if app is None else apps.get((app.spec.namespace, short(app.name)))
@@ -67,7 +73,7 @@ def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[
 
 
 def _warn_of_stored_variables(call: Call, spec: WorkloadSpec) -> list[str]:
-    """Return warnings about secrets that are environment variables, where a container engine stores them."""
+    """Warn about secrets passed as environment variables, which container engines store on disk."""
     variables = sorted(
         {short(mount.name) for mount in data_uses.list_data_mounts(spec, "secrets") if mount.env is not None}
     )

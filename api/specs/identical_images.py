@@ -1,6 +1,7 @@
-"""Keeps the running digest when a tag has moved, but not to another image for the nodes that run it.
+"""Keeps the running digest if a tag has moved but still resolves to the same image on the app's nodes.
 
-The digest of an index also changes with the images of other architectures, and with attestations and annotations.
+The digest of a multi-platform image index also changes when images for other architectures, attestations or annotations
+change.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ from consensus.store.state import State
 
 
 def list_architectures(state: State, stored: WorkloadSpec, *, may_move: bool = False) -> frozenset[str]:
-    """Return the architectures whose images matter: those of the replicas' nodes, or of all if any may get one."""
+    """Return the CPU architectures on which the workload's replicas run.
+
+    If any node may get a replica, return the architectures of all nodes.
+    """
     is_placed = isinstance(stored, AppSpec) and not stored.is_global and not may_move
     node_ids = {task.node_id for task in state.list_app_tasks(stored.name) if task.wanted} if is_placed else set()
     nodes = [node for node in state.nodes.values() if node.id in node_ids]
@@ -31,14 +35,15 @@ def list_architectures(state: State, stored: WorkloadSpec, *, may_move: bool = F
 
 
 async def is_identical(compare: CompareImages, state: State, stored: AppSpec, tag: str, old: str, new: str) -> bool:
-    """Return whether two digests of `tag` mean the same image for all replicas of the app."""
+    """Return whether two digests of `tag` resolve to the same image for all replicas of the app."""
     return old == new or await compare(tag, stored.namespace, old, new, list_architectures(state, stored))
 
 
 async def keep_identical(call: Call, requested: W, pinned: W, stored: WorkloadSpec) -> W:
-    """Return `pinned`, or `requested` with the digests of `stored` if all tags that have moved mean the same images.
+    """Keep the digests of `stored` if every moved tag still resolves to an identical image.
 
-    `pinned` is `requested` with its tags resolved. A digest that the request itself names always stays.
+    In that case, return `requested` with the stored digests. Otherwise return `pinned`, which is `requested` with its
+    tags resolved. A digest that the request specifies explicitly is never replaced.
     """
     state, running, found = call.state, map_tags(stored), map_tags(pinned)
     tags = list_unresolved_images(requested)
@@ -53,7 +58,7 @@ async def keep_identical(call: Call, requested: W, pinned: W, stored: WorkloadSp
 
 
 def _keeps_replicas(state: State, stored: WorkloadSpec, requested: WorkloadSpec) -> bool:
-    """Return whether the replicas stay unless they get another image."""
+    """Return whether the update would leave the replicas running, ignoring image digests."""
     if not (isinstance(stored, AppSpec) and isinstance(requested, AppSpec)):
         return False
     before, after = (replace(upgraded(unpin(spec)), name="") for spec in (as_written(state, stored), requested))

@@ -1,13 +1,13 @@
-"""Resolves the images of a deploy to digests, once, at the node that receives the request.
+"""Resolves the images of a deploy to digests, once, on the node that receives the request.
 
 The digest is stored with the spec, so that all replicas run the same image, whenever and wherever they start. Images
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
 deployment, and in its hooks and variants. Scaling, rollbacks and deployments that change other settings keep the stored
-digest. So do a restart and a deploy of files that leaves an app as it is, unless they ask for `refresh`.
-`kept_images` and `identical_images` have the other cases in which the running digest stays.
+digest. Restarts, and file deploys that leave an app unchanged, also keep it unless they ask for `refresh`. See
+`kept_images` and `identical_images` for the other cases in which the running digest is kept.
 
-An unreachable registry does not prevent a deploy. An image that the app already has keeps its digest; any other is
-deployed by its tag, which each node then resolves itself. The response says so in `warnings`.
+An unreachable registry does not prevent a deploy. An image that the app already uses keeps its digest. Any other image
+is deployed by its tag, which each node then resolves itself. The response reports this in `warnings`.
 """
 
 from __future__ import annotations
@@ -36,17 +36,20 @@ C = TypeVar("C", bound=WorkloadSpec | SideContainer)
 
 
 class Pins(Struct, frozen=True):
-    """The resolved images by name. `warnings`: the images that could not be resolved, and the reasons."""
+    """The result of resolving image tags: the digests by image name, and `warnings` about unresolved images."""
 
     resolved: dict[str, ImageFound]
     warnings: list[str]
 
     def pin_spec(self, spec: W) -> W:
-        """Return `spec` with the digests of the images of all its containers."""
+        """Return `spec` with the images of all its containers pinned to their resolved digests."""
         return with_digest(spec, self.resolved).with_sides(lambda side: with_digest(side, self.resolved))
 
     def pin_strategy(self, given: Strategy | None, default: Strategy | None = None) -> Strategy | None:
-        """Return `given`, or else `default`, with the digests of its images; `given` unchanged if none was resolved."""
+        """Return the update strategy (`given`, or else `default`) with its images pinned to digests.
+
+        If none of its images was resolved, return `given` unchanged.
+        """
         wanted = given or default
         if wanted is None or self.resolved.keys().isdisjoint(images_without_digest(wanted)):
             return given
@@ -60,13 +63,19 @@ def unpin(spec: W) -> W:
 
 
 def share_digests(pins: Pins, spec: WorkloadSpec) -> Pins:
-    """Return `pins` with the digests of `spec`, for its hooks. A migration must be of the same version as its app."""
+    """Return `pins` plus the digests of `spec`, for pinning its hooks.
+
+    A migration hook must run the same version as its app.
+    """
     own = {tag: found for tag, found in map_tags(spec).items() if found.digest}
     return replace(pins, resolved=pins.resolved | own)
 
 
 def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
-    """Return `spec` without the digests of previous images, which stay in the spec if a client edits only `image`."""
+    """Return `spec` without digests that belong to a previous image.
+
+    Such a digest is left in the spec when a client edits only `image`.
+    """
     if before is None:
         return spec
     sides = {side.name: side for side in before.side_containers}
@@ -81,7 +90,8 @@ def _drop_stale_digest(one: C, before: WorkloadSpec | SideContainer | None) -> C
 def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[str]:
     """Return the images to resolve before `spec` is deployed with `strategy`.
 
-    With `pull_policy: never`, the name means the image on each node, whatever the registry has.
+    Images with `pull_policy: never` are skipped, because their name refers to each node's local image, not the
+    registry's.
     """
     if not spec.resolve_image:
         return []
@@ -91,16 +101,17 @@ def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None)
 
 
 def follow_tag(state: State, spec: JobSpec) -> JobSpec:
-    """Return a job whose runs each look its tag up, if it has a schedule and `pull_policy: always`.
+    """Disable digest pinning for a scheduled job with `pull_policy: always`, so that each run resolves its tag.
 
-    Not under a security policy, which judges an image once, by its digest.
+    Other jobs are returned unchanged. So is every job while a security policy exists, because a policy evaluates an
+    image once, by its digest.
     """
     follows = spec.schedule and spec.pull_policy == "always" and not spec.image_digest and not state.image_policies
     return replace(spec, resolve_image=False) if follows else spec
 
 
 def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:
-    """Return the images of `specs` that the cluster itself holds."""
+    """Return the digests of those images of `specs` that are stored in the cluster's own registry."""
     resolved = {}
     for image in {image for spec in specs for image in list_unresolved_images(spec)} if state.cluster_images else ():
         version = state.find_held_image(image, namespace)
@@ -110,15 +121,15 @@ def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str)
 
 
 async def resolve(call: Call, images: Iterable[str], namespace: str, before: WorkloadSpec | None = None) -> Pins:
-    """Resolve `images` concurrently, with the logins of `namespace`.
+    """Resolve `images` to digests concurrently, using the registry credentials of `namespace`.
 
-    `before`: the spec that is replaced; its digests serve if a registry fails.
+    `before` is the spec being replaced. Its digests are the fallback if a registry fails.
     """
     return _make_pins(*await _look_up(call, images, namespace), before)
 
 
 def list_followed_images(specs: Iterable[WorkloadSpec], *, is_for_all: bool = False) -> list[str]:
-    """Return the unresolved tags with `pull_policy: always`, or all of them."""
+    """Return the unresolved tags that have `pull_policy: always`, or all unresolved tags if `is_for_all`."""
     images: list[str] = []
     for spec in specs:
         named: list[WorkloadSpec | SideContainer] = [spec, *spec.side_containers]
@@ -128,7 +139,10 @@ def list_followed_images(specs: Iterable[WorkloadSpec], *, is_for_all: bool = Fa
 
 
 async def refresh(call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, is_for_all: bool) -> Pins:
-    """Look up the tags with `pull_policy: always` again, or all tags, so that a new image counts as a change."""
+    """Resolve the tags with `pull_policy: always` again, so that a new image counts as a change.
+
+    With `is_for_all`, resolve all tags.
+    """
     resolved, failures = await _look_up(call, list_followed_images(specs, is_for_all=is_for_all), namespace)
     return Pins(
         resolved, [f"{image} was not checked for a newer image: {why}" for image, why in sorted(failures.items())]
@@ -150,7 +164,8 @@ async def _look_up(
             if digest is not None:
                 resolved[image] = digest
 
-    # Logins serve only users of their namespace. For others, the cluster refuses the whole request later.
+    # Only users with access to the namespace may use its registry credentials. For other users, the cluster rejects the
+    # whole request later.
     if call.reach.holds(namespace):
         await run_for_each(resolve_one, dict.fromkeys(images))
     if resolved and call.state.feature_level < FIELDS_SINCE[AppSpec, "image_digest"]:

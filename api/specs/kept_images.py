@@ -1,7 +1,8 @@
-"""Decides when an update keeps the running digest although the tag may have moved. Pure.
+"""Decides when an update keeps the running image digest even though the tag may have moved.
 
-A new image may migrate data irreversibly. So without an explicit request, it never comes with the settings of a
-catalogue app, with a change of a stack's routes, or after it was rolled back.
+A new image may migrate data irreversibly. So unless the user explicitly asks for it, no new image is deployed when the
+settings of a catalog app change, when only a stack's routes change, or when that image was previously rolled back. This
+module does no I/O.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from consensus.store.state import State
 
 
 def is_from_catalog(state: State, spec: WorkloadSpec) -> bool:
-    """Return whether `spec` belongs to a stack that was installed from a template."""
+    """Return whether `spec` belongs to a stack that was installed from a catalog template."""
     if STACK_LABEL not in spec.labels:
         return False
     return find_key(map_namespaces(state, "secrets"), spec.namespace, TEMPLATE_SECRET) is not None
@@ -45,7 +46,10 @@ def changes_only_routes(state: State, stored: AppSpec, wanted: AppSpec) -> bool:
 
 
 class RunningImages:
-    """The digests of the `stored` specs, which are deployed together. `warnings` collects what `pin` has found."""
+    """The image digests currently used by the `stored` specs, which are deployed together.
+
+    `warnings` collects the warnings from calls to `pin`.
+    """
 
     def __init__(self, state: State, stored: Iterable[WorkloadSpec]) -> None:
         self.warnings: list[str] = []
@@ -55,20 +59,22 @@ class RunningImages:
             self._own[short(spec.name)] = map_tags(spec)
             self._rolled_back.update(list_rolled_back(state, spec.name))
         self._pairs = [pair for tags in self._own.values() for pair in tags.items()]
-        # The last one wins. A completed migration keeps a digest that its app was rolled back from.
+        # The last entry for a tag wins, so sort rolled-back digests first. A completed migration keeps a digest that
+        # its app was rolled back from.
         self._pairs.sort(key=lambda pair: (pair[1].digest not in self._rolled_back, bool(pair[1].digest)))
         self._shared = dict(self._pairs)
 
     def find(self, spec: WorkloadSpec) -> dict[str, ImageFound]:
-        """Return what runs for the unresolved tags of `spec`: in its own containers, or else in the others'.
+        """Return the running digest for each unresolved tag of `spec`.
 
-        The digest is "" for a tag that runs unpinned.
+        The spec's own containers take precedence over those of the other stored specs. The digest is "" for a tag that
+        runs unpinned.
         """
         own = self._own.get(short(spec.name), {})
         return {tag: own.get(tag, self._shared[tag]) for tag in list_unresolved_images(spec) if tag in self._shared}
 
     def keep(self, spec: W) -> W:
-        """Return `spec` with the running digests."""
+        """Return `spec` pinned to the running digests."""
         return Pins(self.find(spec), []).pin_spec(spec)
 
     def is_rolled_back(self, found: ImageFound) -> bool:
@@ -80,7 +86,10 @@ class RunningImages:
         return sorted({tag for tag, old in self._pairs if tag in new and old.digest not in ("", new[tag])})
 
     def pin(self, spec: W, resolved: Mapping[str, ImageFound], *, retries: bool = False) -> W:
-        """Return `spec` with the `resolved` digests, but with a rolled-back one only if `retries` or its tag is new."""
+        """Return `spec` pinned to the `resolved` digests, avoiding digests that were rolled back.
+
+        A rolled-back digest is used only if `retries` is set, or if the tag has no running digest to keep.
+        """
         chosen = {tag: resolved[tag] for tag in list_unresolved_images(spec) if tag in resolved}
         for tag, found in chosen.items():
             running = self.find(spec).get(tag)

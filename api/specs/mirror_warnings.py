@@ -1,4 +1,4 @@
-"""Warnings about what a volume's copies cannot do on the present nodes, and about what a new policy sets off."""
+"""Warnings about the limits of a volume's replication, and about the side effects of a new policy."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ _BY_HAND = "so a replica takes over only with `hivemind volume promote`"
 
 
 def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[str]:
-    """Return the warnings about a volume whose policy was just set.
+    """Return the warnings about a volume whose replication policy was just set.
 
-    Without `sees_nodes`, they say neither how many nodes there are, nor what is wrong with one.
+    Unless `sees_nodes` is true, the warnings reveal neither the number of nodes nor their problems.
     """
     own = find_policy(state, volume.name)
     if volume.type != "local" or not (own.needs_pool or state.volume_policies):

@@ -1,4 +1,8 @@
-"""Warnings about ports of the mode `host`: where they stay closed, and where clients' addresses are lost. Pure."""
+"""Warnings about ports published in `host` mode.
+
+They say on which nodes such a port is not open, and where the app cannot see client IP addresses. This module does no
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from consensus.store.state import State
 
 
 def warn_of_host_mode(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
-    """Yield the warnings about those of `specs` that have such a port."""
+    """Yield the warnings for the specs that publish a port in `host` mode."""
     for spec in specs:
         if not isinstance(spec, AppSpec) or not spec.has_host_mode:
             continue

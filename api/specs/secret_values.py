@@ -1,4 +1,4 @@
-"""Compares the sealed values of secrets with given ones."""
+"""Compares the encrypted value of a stored secret with a plaintext value."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from consensus.model.secret import Secret, SecretUnavailable
 
 
 def has_value(call: Call, row: Secret, value: bytes) -> bool:
-    """Return whether `value` is that of the newest version. False if this node cannot open it."""
+    """Return whether the secret's newest version equals `value`. False if this node cannot decrypt it."""
     try:
         return call.deps.secret_values.open(call.state, row.name, row.version) == value
     except SecretUnavailable:

@@ -1,4 +1,4 @@
-"""Asks about the images of a spec concurrently."""
+"""A helper for looking up the images of a spec concurrently."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ T = TypeVar("T")
 
 
 async def run_for_each(function: Callable[[T], Awaitable[None]], items: Collection[T]) -> None:
-    """Call `function` with all `items` concurrently. Most deploys have one image, which needs no task of its own."""
+    """Call `function` on all `items` concurrently.
+
+    A single item is awaited directly, without a new task, because most deploys have only one image.
+    """
     if len(items) <= 1:
         for item in items:
             await function(item)

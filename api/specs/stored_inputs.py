@@ -1,7 +1,8 @@
-"""Keeps a request from lending its rights to what a less privileged user has stored.
+"""Prevents privilege escalation through inputs that a less privileged user has stored.
 
-An update that reuses stored files, variables or values runs with at most the rights of their author. What it stores in
-turn has these rights, too, so an admin's unrelated update approves nothing.
+An update that reuses stored files, variables or values runs with at most the permissions of their author. Anything that
+the update stores is recorded with those same limited permissions, so an unrelated update by an admin does not approve
+the inputs.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ from consensus.rights.reach import EVERYWHERE, Reach
 
 
 def rely_on(call: Call, row: Versioned | None, namespace: str, version: int = 0) -> None:
-    """Limit a request that deploys to `namespace` to the rights with which a version was written; 0: the newest."""
+    """Limit the request to the permissions of the author of a stored secret or config file version.
+
+    `namespace` is the namespace that the request deploys to. A `version` of 0 means the newest.
+    """
     if row is None:
         return
     rights = find_author_rights(call.state, row, version)
-    # Without the limits so far, so that a refusal names all inputs that need an approval.
+    # Ignore the limits applied so far, so that an error names all the inputs that need approval.
     own = replace(call.author, identity=replace(call.identity, input_limits=())).rights
     if find_least(rights, own) == own:
         return
@@ -35,5 +39,5 @@ def rely_on(call: Call, row: Versioned | None, namespace: str, version: int = 0)
 
 
 def find_rights_to_record(call: Call) -> AuthorRights | None:
-    """Return the `author_rights` of a version that the request writes."""
+    """Return the `author_rights` to record on a version that this request writes."""
     return call.record_rights or call.author.rights if call.state.feature_level >= INPUT_AUTHORS else None

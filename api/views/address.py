@@ -1,4 +1,4 @@
-"""Floating addresses, with what the nodes have answered about them."""
+"""API views of floating IP addresses, including the status that each node reports for them."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from runtime.addresses.services import AddressStatus
 
 
 class NewAddressBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A new floating address.
+    """The request to create a floating IP address.
 
     Attributes:
-        address: an unused IPv4 or IPv6 address in the nodes' subnet, or a floating address of the provider's account.
-        node_selector: the labels that a holder needs.
-        interface: by default the one whose subnet contains the address.
-        provider: the name of the cloud provider that routes the address; null on a LAN.
+        address: an unused IPv4 or IPv6 address in the nodes' subnet, or a floating IP in the cloud provider's account.
+        node_selector: the labels that a node needs in order to hold the address.
+        interface: the network interface. Defaults to the one whose subnet contains the address.
+        provider: the name of the cloud provider that routes the address, or null on a LAN.
     """
 
     address: str
@@ -50,12 +50,13 @@ class CandidateState(enum.StrEnum):
 
 
 class AddressCandidate(Struct, frozen=True, kw_only=True):
-    """A node that has the labels of a floating address.
+    """A node that matches the node selector of a floating IP address.
 
     Attributes:
-        state: a `standby` node can take the address over; `drained` and `unfit` ones do so at most as a last resort.
-        interface: where the node has the address, or would have it.
-        message: the reason for the state, or the problem of a holder.
+        state: a `standby` node can take over the address. A `drained` or `unfit` node does so only as a last resort, if
+            at all.
+        interface: the network interface on which the node has, or would have, the address.
+        message: the reason for the state. For the node that holds the address, its problem, if any.
     """
 
     node_id: str
@@ -65,17 +66,17 @@ class AddressCandidate(Struct, frozen=True, kw_only=True):
 
 
 class FloatingAddressItem(Struct, frozen=True, kw_only=True):
-    """A floating IP address, at which domains, published ports and the API are served, whichever node holds it.
+    """A floating IP address. Whichever node holds it serves domains, published ports and the API on it.
 
     Attributes:
-        status: `held` by one node, `contested` by several, or `unheld`; `unknown` if only a node that does not respond
-            can have it; `suspended` after the restore of a backup, until it is created again.
-        holders: the nodes that say now that they have the address. In a cloud, the node at which the provider was
-            last seen to have it, if that node responds.
-        message: what is wrong, or why the address would not survive its holder.
-        node_selector: the labels that a holder needs.
-        interface: null for the interface whose subnet contains the address.
-        provider: the name of the cloud provider; null on a LAN.
+        status: `held` by one node, `contested` by several, or `unheld`. It is `unknown` if only an unresponsive node
+            could hold it, and `suspended` after a backup is restored, until the address is created again.
+        holders: the nodes that currently report holding the address. In a cloud, the node to which the provider last
+            had it assigned, if that node responds.
+        message: the current problem, or why the address could not fail over.
+        node_selector: the labels that a node needs in order to hold the address.
+        interface: the network interface, or null for the one whose subnet contains the address.
+        provider: the name of the cloud provider, or null on a LAN.
     """
 
     address: str
@@ -93,7 +94,10 @@ class FloatingAddressItem(Struct, frozen=True, kw_only=True):
 def make_address_item(
     state: State, row: FloatingAddress, answers: Mapping[str, Mapping[str, AddressStatus]]
 ) -> FloatingAddressItem:
-    """Return the view of `row`. `answers`: the statuses by node and address, of the nodes that have answered."""
+    """Return the view of a floating IP address.
+
+    `answers` has the statuses from the nodes that responded, keyed by node ID and then by address.
+    """
     if row.provider is None:
         holders = sorted(each for each in answers if answers[each].get(row.address, AddressStatus()).held)
     else:
@@ -142,7 +146,10 @@ def _describe_candidate(
 def _summarise(
     row: FloatingAddress, holders: Sequence[str], candidates: Sequence[AddressCandidate], *, silent: Sequence[str]
 ) -> tuple[AddressState, str]:
-    """Return the status and its message. `silent`: the nodes that may have the address, and do not answer."""
+    """Return the address's overall status and a message.
+
+    `silent` lists the nodes that might hold the address but did not respond.
+    """
     if row.suspended:
         return AddressState.SUSPENDED, "it comes from a backup; create it again once the original cluster is off"
     if len(holders) > 1:

@@ -1,4 +1,4 @@
-"""Apps: their settings and their current state."""
+"""API views of apps, with their settings and current state."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ class DependencyView(Struct, frozen=True, omit_defaults=True):
 
 
 class AutoscaledView(Struct, frozen=True):
-    """A change of the number of replicas by autoscaling."""
+    """A change that the autoscaler made to an app's replica count."""
 
     at: str
     previous_replicas: int
@@ -104,10 +104,10 @@ class AutoscaledView(Struct, frozen=True):
 
 
 class AutoscaleView(Struct, frozen=True, kw_only=True):
-    """The autoscaling of an app.
+    """The autoscaling settings of an app.
 
     Attributes:
-        last: the last change that it made.
+        last: the autoscaler's most recent change.
     """
 
     min: int
@@ -132,7 +132,7 @@ def _autoscale_view(app: App) -> AutoscaleView | None:
 
 
 def _same(view: type[V], value: Struct) -> V:
-    """A `view` with the values of the fields that `value` has under the same names."""
+    """Build a `view` struct from the same-named fields of `value`."""
     return view(**same_fields(view, value))
 
 
@@ -140,14 +140,16 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     """A container of an app.
 
     Attributes:
-        health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
-        unchecked: whether it serves without a check, so that its health was not observed; omitted if not.
-        message: why it does not run, for people.
-        findings: what its node has found, for programs.
-        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
-        revision: the revision of the app's history that it runs; null for the one that a rollout brings.
-        standby: whether it belongs to the set of a blue-green deployment that gets no requests.
-        retired: whether it is being removed; omitted if not.
+        health: the same as in the container list, except that ``none`` is reported as ``healthy``, because released
+            clients wait for that value.
+        unchecked: true if the container serves traffic without a health check. Omitted if false.
+        message: a human-readable reason why the container is not running.
+        findings: machine-readable diagnoses from the container's node.
+        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
+            the restart for that exit.
+        revision: the revision in the app's history that it runs, or null for a revision that is still being rolled out.
+        standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
+        retired: whether it is being removed. Omitted if false.
     """
 
     id: str
@@ -188,11 +190,12 @@ class AppItem(Struct, frozen=True, kw_only=True):
     """An app.
 
     Attributes:
-        image_digest: the digest of `image` in its registry; null if each node resolves the tag itself.
-        status: ``running`` with all wanted replicas, ``scaled_down`` with none wanted, ``completed`` when all have
-            ended well and are not restarted. If some fail or their node is lost, ``degraded`` while others run, else
-            ``failed``. ``suspended`` if its tenant is, or a restore has stopped it. Otherwise ``deploying``.
-        domains: those that every node serves for the app.
+        image_digest: the digest of `image` in its registry, or null if each node resolves the tag itself.
+        status: ``running`` if all desired replicas run, ``scaled_down`` if none are desired, and ``completed`` if all
+            have exited successfully and are not restarted. If some replicas fail or lose their node, it is ``degraded``
+            while others run, and otherwise ``failed``. It is ``suspended`` if the app's tenant is suspended or a
+            restore has stopped the app. In all other cases it is ``deploying``.
+        domains: the domains that every node serves for the app.
     """
 
     name: str
@@ -215,13 +218,16 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         deployment_id: the deployment in progress.
-        deployment_message: the progress of that deployment, and what delays it.
-        outdated_replicas: how many replicas have yet to be updated, as after a restart or a new version of a secret.
-        failed_dependency: the app whose replica has ended, so that replicas of this one wait in vain.
-        deploy_watch_s: how long new replicas must keep running until a deploy has succeeded.
-        warnings: which data the loss of a node would lose, where replicas run unguarded, and a closed `PORT`.
+        deployment_message: the progress of that deployment, and what is delaying it.
+        outdated_replicas: how many replicas still have to be updated, for example after a restart or a new version of a
+            secret.
+        failed_dependency: a dependency whose replica has terminated, so that this app's replicas would wait for it
+            indefinitely.
+        deploy_watch_s: how long new replicas must keep running for a deploy to succeed.
+        warnings: warnings about data that a node failure would lose, replicas that run without network isolation, and a
+            `PORT` that is not open.
 
-    The fields from `entrypoint` on are left out if the app does not set them.
+    The fields from `entrypoint` on are omitted if the app does not set them.
     """
 
     mode: str
@@ -333,7 +339,7 @@ def _has_failed(task: Task) -> bool:
 
 
 def _is_held_up(task: Task) -> bool:
-    """Whether a running replica is between two crashes, or does not listen on its ports."""
+    """Return whether a running replica is crash-looping or not listening on its ports."""
     return task.status.keeps_crashing or task.status.find(*ABOUT_PORTS) is not None
 
 
@@ -349,7 +355,7 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
         return "running"
     failed = [task for task in replicas if _has_failed(task) or out_of_sight(state, task)]
     failed += [task for task in replicas if task.lacks_place and list_stranded_volumes(state, task)]
-    # A replica of an earlier version keeps its requests although a port is closed.
+    # A replica of an earlier version keeps receiving requests even though a port is closed.
     if failed and (working or any(task.serving and task.status.has_wrong_port for task in failed)):
         return "degraded"
     if failed:

@@ -1,4 +1,4 @@
-"""Backup schedules: their settings and the results of the last backups."""
+"""API views of volume backup schedules, with their settings and latest results."""
 
 from __future__ import annotations
 
@@ -27,25 +27,26 @@ from consensus.store.state import State
 
 
 class S3Body(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
-    """An S3 target.
+    """An S3 bucket as a backup target.
 
     Attributes:
-        secret_access_key: never returned. A change without it keeps the stored key if the access key id is the same.
+        secret_access_key: never returned. If an update omits it, the stored key is kept, provided that the access key
+            ID is unchanged.
     """
 
     secret_access_key: str | None = None
 
 
 class ScheduleBody(BackupTiming, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A backup schedule to create, or to replace another one.
+    """The request to create or replace a backup schedule.
 
     Attributes:
-        passphrase: encrypts the backups. It is never returned. A change without it keeps the stored one; "" turns
-            encryption off.
-        dump: if given, the backups are the output of a command, and not archives of the volume's files.
-        approve: whether the dump's commands may have the access to its node that the app has now, also if they do not
-            change. New commands always get it. The user must have that access.
-        run_now: for a new schedule, whether to make the first backup as soon as the volume's apps serve.
+        passphrase: encrypts the backups, and is never returned. If an update omits it, the stored passphrase is kept.
+            An empty string turns encryption off.
+        dump: if set, each backup is the output of a command instead of an archive of the volume's files.
+        approve: whether to grant the dump commands the node access that the app currently has, even if the commands are
+            unchanged. New commands always get it. The user must have that access.
+        run_now: for a new schedule, whether to make the first backup as soon as the volume's apps are serving.
     """
 
     target: DirectoryTarget | S3Body
@@ -79,15 +80,16 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
     """A backup schedule of a volume.
 
     Attributes:
-        namespace: that of the volume.
-        contents: ``files``, or the kind of its dumps: ``postgres``, ``mysql``, ``redis`` or ``custom``.
-        status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
-        failures: the number of failed backups since the last one that succeeded.
+        namespace: the volume's namespace.
+        contents: ``files``, or the kind of dump: ``postgres``, ``mysql``, ``redis`` or ``custom``.
+        status: the status of the last backup: ``running``, ``succeeded`` or ``failed``. It is ``waiting`` before the
+            first backup.
+        failures: the number of failed backups since the last successful one.
         skipped: the last backup that was skipped, and why.
-        verification: the status of the last one, as `status`; null before the first.
-        verified_at: when the last verification has ended.
-        owner: the user for whom it acts; null if there is none.
-        warnings: about its settings, such as a missing retention.
+        verification: the status of the last verification, with the same values as `status`. Null before the first.
+        verified_at: when the last verification finished.
+        owner: the user on whose behalf the schedule runs, or null.
+        warnings: problems with the settings, such as a missing retention policy.
     """
 
     name: str
@@ -116,7 +118,10 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
 
 
 class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
-    """`spec` is a body of ``PUT /backup-schedules/{name}``, without the secrets."""
+    """A backup schedule with its full settings and latest results.
+
+    `spec` is a valid body for ``PUT /backup-schedules/{name}``, with the secrets omitted.
+    """
 
     last: BackupResultItem | None
     spec: ScheduleBody

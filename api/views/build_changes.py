@@ -1,4 +1,4 @@
-"""The request that changes a stack's build settings, and the settings that result from it. Pure."""
+"""The request body that updates a stack's build settings, and how it is applied to them."""
 
 from __future__ import annotations
 
@@ -11,10 +11,13 @@ from consensus.model.stack_build import Method, StackBuild
 
 
 class BuildChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Changes to the fields of `StackBuild`. Omitted fields stay, and null removes a setting.
+    """A partial update of a stack's build settings (`StackBuild`).
+
+    Omitted fields are unchanged, and null removes a setting.
 
     Attributes:
-        secrets: by name, whether builds get this stack variable or database URL as a build secret. Others stay.
+        secrets: maps the name of a stack variable or database URL to whether builds receive it as a build secret. Names
+            that are not listed are unchanged.
     """
 
     build_method: Method | UnsetType | None = UNSET
@@ -28,7 +31,7 @@ class BuildChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     secrets: dict[str, bool] = {}
 
     def list_fields(self) -> list[str]:
-        """Return the names of the fields that the change has."""
+        """Return the names of the fields that this update sets."""
         return [name for name, value in asdict(self).items() if value is not UNSET and value != {}]
 
     def apply_to(self, build: StackBuild) -> StackBuild:

@@ -1,4 +1,4 @@
-"""Machines at cloud providers, with what the cluster knows of its own ones."""
+"""API views of cloud machines, combining the providers' listings with the cluster's own records."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
     """A machine at a cloud provider.
 
     Attributes:
-        id: the provider's; empty until it has created the machine.
+        id: the provider's ID for the machine. Empty until the provider has created it.
         provider: the name of the CloudProvider.
         state: ``pending``, ``running``, ``stopping``, ``stopped``, ``deleting``, ``failed`` or ``unknown``.
-        created_at: null if the provider does not say.
-        managed: whether the cluster has created it. Others can only be listed.
-        node_id: the node that it has become; null if it has not joined.
+        created_at: null if the provider does not report it.
+        managed: whether the cluster created the machine. Other machines can only be listed.
+        node_id: the machine's node ID, or null if it has not joined the cluster.
         pool: the node pool that it belongs to.
-        stage: how far it is on its way to a node: ``installing``, ``install_failed``, ``installed`` or ``joined``;
-            null before its first report, and if the cluster has not created it.
-        message: why it failed, or what it waits for.
+        stage: its progress in joining the cluster: ``installing``, ``install_failed``, ``installed`` or ``joined``.
+            Null before its first report, and for machines that the cluster did not create.
+        message: why it failed, or what it is waiting for.
     """
 
     id: str
@@ -47,7 +47,10 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
 
 
 def instance_items(state: State, found: FoundInstances, provider: str = "") -> Iterator[CloudInstanceItem]:
-    """The machines that providers list, and the cluster's own ones that they do not list. `provider`: only its."""
+    """Yield the machines that providers list, then the cluster's own machines that are missing from the lists.
+
+    If `provider` is given, the latter are limited to that provider.
+    """
     cluster = "" if state.cluster is None else state.cluster.id
     own = {machine.operation: machine for machine in state.cloud_machines.values()}
     listed = set()
@@ -63,7 +66,7 @@ def instance_items(state: State, found: FoundInstances, provider: str = "") -> I
 
 
 def own_item(state: State, machine: CloudMachine, troubles: Mapping[str, str] = {}) -> CloudInstanceItem:
-    """A machine of the cluster as it is known without its provider."""
+    """Return the view of a cluster-created machine from the cluster's records alone, without provider data."""
     provider = state.cloud_providers.get(machine.spec.provider)
     instance = Instance(
         id=machine.instance_id,
@@ -81,7 +84,7 @@ def own_item(state: State, machine: CloudMachine, troubles: Mapping[str, str] = 
 def instance_item(
     state: State, provider: str, machine: CloudMachine | None, instance: Instance, trouble: str = ""
 ) -> CloudInstanceItem:
-    """`machine`: the row of an instance that the cluster has created."""
+    """Return the view of a cloud instance. `machine` is its row if the cluster created it, and otherwise None."""
     words = {MachinePhase.FAILED: "failed", MachinePhase.DELETING: "deleting"}
     joined = machine is not None and machine.node_id in state.nodes
     stage = MachineStage.JOINED if joined else None if machine is None else machine.find_stage()

@@ -1,4 +1,4 @@
-"""Containers, which is the API's name for the tasks of the replicated state."""
+"""API views of containers. The API calls a task in the Raft state a container."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class PortView(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class MountView(Struct, frozen=True, omit_defaults=True):
-    """A volume in a container."""
+    """A volume mount of a container."""
 
     name: str
     mount_path: str
@@ -64,7 +64,7 @@ class HealthView(Struct, frozen=True):
     """The health of a container.
 
     Attributes:
-        status: `none` for a running container without a check.
+        status: `none` for a running container without a health check.
     """
 
     status: str
@@ -75,7 +75,7 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
     """One of the containers of a replica.
 
     Attributes:
-        name: for the main container the name of its app or job.
+        name: the container's name. The main container is named after its app or job.
         role: `init`, `main` or `sidecar`.
     """
 
@@ -94,16 +94,17 @@ class ReplicaContainer(Struct, frozen=True, kw_only=True):
 
 
 class ContainerItem(Struct, frozen=True, kw_only=True):
-    """A container: a replica of an app, or part of a run of a job.
+    """A container that is a replica of an app, or part of a job run.
 
     Attributes:
-        revision: the revision of the app's history that it runs; null for jobs, and until the history has that
-            revision.
-        standby: whether it belongs to the set of a blue-green deployment that gets no requests.
+        revision: the revision in the app's history that it runs. Null for jobs, and until that revision is in the
+            history.
+        standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
         retired: whether it is being removed.
-        message: the reason for its state, for people.
-        findings: what its node has found in the main container, for programs.
-        unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
+        message: a human-readable reason for its state.
+        findings: machine-readable diagnoses of the main container, from its node.
+        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
+            the restart for that exit.
     """
 
     id: str
@@ -146,7 +147,7 @@ UNKNOWN = "unknown"
 
 
 def out_of_sight(state: State, task: Task) -> bool:
-    """Whether the task's state is unknown because its node is lost, or its daemon or container engine is down."""
+    """Return whether the task's state is unknown because its node, daemon or container engine is down."""
     node = state.nodes.get(task.node_id or "")
     is_away = node is not None and (
         node.status in (NodeStatus.LOST, NodeStatus.RESTARTING) or node.condition(ConditionKind.UNREACHABLE) is not None
@@ -155,7 +156,7 @@ def out_of_sight(state: State, task: Task) -> bool:
 
 
 def is_engine_down(state: State, task: Task) -> bool:
-    """Whether the task has a container that its node cannot observe, although the node itself responds."""
+    """Return whether the task has a container that cannot be observed because the node's engine is down."""
     node = state.nodes.get(task.node_id or "")
     if node is None or node.status is NodeStatus.LOST or task.status.state < TaskState.RUNNING:
         return False
@@ -163,13 +164,16 @@ def is_engine_down(state: State, task: Task) -> bool:
 
 
 def is_node_restarting(state: State, task: Task) -> bool:
-    """Whether the daemon of the task's node has announced its return. Its containers may run on, or be off with it."""
+    """Return whether the daemon on the task's node has announced that it is restarting.
+
+    Its containers may have kept running, or may be down together with it.
+    """
     node = state.nodes.get(task.node_id or "")
     return node is not None and node.status is NodeStatus.RESTARTING
 
 
 def status_word(state: State, task: Task) -> str:
-    """The status for clients. A task that runs but is no longer wanted is ``stopping``."""
+    """Return the task's status for API clients. A running task that is being removed is ``stopping``."""
     if out_of_sight(state, task):
         return UNKNOWN
     reported = task.status.state
@@ -179,12 +183,12 @@ def status_word(state: State, task: Task) -> str:
 
 
 def health_word(state: State, task: Task) -> str:
-    """The combined result of all health checks."""
+    """Return the combined result of the task's health checks, for API clients."""
     return UNKNOWN if out_of_sight(state, task) else task.health.value
 
 
 def why(state: State, task: Task) -> str:
-    """The reason for the task's state, from its node or from the scheduler; "" if there is none."""
+    """Return the reason for the task's state, from its node or the scheduler, or "" if there is none."""
     if out_of_sight(state, task) and is_node_restarting(state, task):
         return f"node {task.node_id} is restarting"
     if out_of_sight(state, task) and is_engine_down(state, task):
@@ -195,7 +199,10 @@ def why(state: State, task: Task) -> str:
 
 
 def list_observed_findings(state: State, task: Task, status: TaskStatus) -> list[FindingView]:
-    """Return the findings in the `status` of one of the task's containers; none while its node cannot report."""
+    """Return the diagnoses in the `status` of one of the task's containers.
+
+    The list is empty while the task's node cannot report.
+    """
     return list_finding_views(status) if status.message and not out_of_sight(state, task) else []
 
 
@@ -280,7 +287,7 @@ def container_detail(state: State, task: Task, *, last_check_s: float | None) ->
 
 
 def _replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
-    """The containers of a replica, in the order of their start."""
+    """Return the containers of a replica in start order."""
     spec = state.resolve_spec(task)
 
     def part(one: SideContainer | AppSpec, role: str, status: TaskStatus) -> ReplicaContainer:

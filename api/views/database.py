@@ -1,4 +1,4 @@
-"""Databases: who confirms their commits, how far their archives reach, and their upgrades."""
+"""API views of managed databases: synchronous replication status, WAL archives and major upgrades."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from consensus.store.state import State
 from runtime.databases.services import ArchiveStatus, ServerStatus
 
 ReadServer = Callable[[str, str], ServerStatus | None]
-"""`(node id, app)` → what the node sees of the server; None if it has not said so."""
+"""A function from (node ID, app) to the database server status that the node reports, or None if unknown."""
 
 
 class WalArchiveView(Struct, frozen=True, kw_only=True):
-    """The archive of a database's WAL in the target of a backup schedule.
+    """A database's WAL archive, which is stored in the target of a backup schedule.
 
     Attributes:
-        state: `current`; `starting` until it has a base backup; `late` if it lacks a commit that is over a minute old;
-            `failing` after an error; or `unknown` while the server does not run.
-        archived_until: up to which time the target has all commits.
-        pending_bytes: the WAL that the target lacks.
-        lag_s: the age of the oldest commit that the target may lack, in seconds.
+        state: normally `current`. It is `starting` until there is a base backup, `late` if the archive is missing a
+            commit that is over a minute old, `failing` after an error, and `unknown` while the server is not running.
+        archived_until: the time up to which all commits are archived.
+        pending_bytes: the amount of WAL that is not archived yet.
+        lag_s: the age in seconds of the oldest commit that may not be archived yet.
     """
 
     schedule: str
@@ -43,12 +43,12 @@ class WalArchiveView(Struct, frozen=True, kw_only=True):
 
 
 class MajorUpgradeView(Struct, frozen=True, kw_only=True):
-    """The running or the last major upgrade.
+    """The current or most recent major version upgrade of a database.
 
     Attributes:
-        stage: `checking` while the app runs, `converting` while it is stopped, and `starting` until the new version
-            serves. It ends as `completed`, `failed`, or as `checked` if only the check was asked for.
-        warnings: what the upgrade drops or could not check; empty until the check has passed.
+        stage: `checking` while the app still runs, `converting` while it is stopped, and `starting` until the new
+            version is serving. The final stage is `completed`, `failed`, or `checked` if only the check was requested.
+        warnings: what the upgrade drops or could not check. Empty until the check has passed.
     """
 
     id: str
@@ -61,17 +61,18 @@ class MajorUpgradeView(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseItem(Struct, frozen=True, kw_only=True):
-    """An app with `database`.
+    """A managed database, which is an app with `database` set.
 
     Attributes:
-        version: the major version of its data; null until the server has run.
-        volume: has the data; null until the server has run.
+        version: the major version of its data. Null until the server has run.
+        volume: the volume that holds the data. Null until the server has run.
         node_id: the node of that volume.
-        protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. With `alone`, commits are
-            acknowledged without a copy, and with `waiting` not at all. `none`: the volume is to have no copy.
-            Otherwise it is `stopped`, or `unknown` if the server is not running or its node did not respond.
+        protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. `alone` (degraded) if
+            commits are acknowledged without being replicated. `waiting` if commits are not being acknowledged at all.
+            `none` if the volume is not configured for replication. `stopped` if the app is stopped. `unknown` if the
+            server is not running or its node did not respond.
         confirmed_by: the synchronous standby, which is the only node that takes over automatically.
-        lag_bytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
+        lag_bytes: the amount of WAL that the standby has not received. None of it belongs to acknowledged commits.
         message: why the protection is not `synchronous`.
     """
 
@@ -118,7 +119,7 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
 
 
 def _judge(state: State, database: Database, status: ServerStatus | None) -> tuple[str, str]:
-    """Return `protection` and `message`."""
+    """Return the `protection` and `message` fields of a database's view."""
     app, data = state.apps[database.app], database.data
     if app.spec.database is None:
         return "none", "the app is no longer a database; its settings are removed from the data when it next runs"

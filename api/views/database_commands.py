@@ -1,4 +1,7 @@
-"""The commands with which a user connects to an added database, imports a dump and changes the password. Pure."""
+"""Generates example shell commands for a database that was added with `hivemind database add`.
+
+The commands connect to the database, import a dump and change the password.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +10,13 @@ from msgspec import Struct
 from consensus.model.database_logins import LOGINS, Engine
 
 _LOCAL_OFFSET = 10_000
-"""The usual port may belong to a server on the user's machine."""
+"""The offset of a forwarded local port from the database's default port, which may be in use locally."""
 # Only root may import triggers and views that name another definer.
 _MARIADB = "sh -c 'MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app'"
 
 
 class DatabaseCommand(Struct, frozen=True):
-    """A command line, and what it is for."""
+    """A shell command, with a short description of its purpose."""
 
     purpose: str
     command: str
@@ -24,7 +27,10 @@ def choose_local_port(engine: Engine) -> int:
 
 
 def list_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand]:
-    """The local clients ask for the password. Names of stacks and databases need no quotes."""
+    """Return the commands to show to the user of an added database.
+
+    The local clients prompt for the password. Stack and database names never need shell quoting.
+    """
     target, port = f"{name} -n {stack}", choose_local_port(engine)
     if engine == "postgres":
         client = f"psql -h 127.0.0.1 -p {port} -U postgres postgres"

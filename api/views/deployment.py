@@ -1,4 +1,4 @@
-"""Deployments and their progress."""
+"""API views of app deployments, their progress, and an app's revision history."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ _LONG_STOP_S = 10.0
 
 _NAMED_CHANGES = 4
 _UNNAMED_FIELDS = ("image", "image_digest", "image_architectures", "replicas")
-"""The image has words of its own, and the number of replicas changes without a revision."""
+"""Fields to omit from a revision's list of changed fields.
+
+Image changes are described separately, and the replica count can change without a new revision.
+"""
 
 
 class DeploymentItem(Struct, frozen=True, kw_only=True):
@@ -53,7 +56,7 @@ class DeploymentItem(Struct, frozen=True, kw_only=True):
 
 
 class HookItem(Struct, frozen=True, kw_only=True):
-    """A hook that was started. The logs of its containers, one for each attempt, have its output."""
+    """A deployment hook that has started. It has one container per attempt, whose logs contain its output."""
 
     name: str
     run_id: str
@@ -68,7 +71,7 @@ class FailedReplicaItem(Struct, frozen=True, kw_only=True):
     """A new replica that made the deployment fail.
 
     Attributes:
-        logs: its last lines; its node keeps more for a day.
+        logs: the last lines of its log. Its node retains more of the log for a day.
     """
 
     container_id: str
@@ -81,7 +84,8 @@ class DeploymentDetail(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A deployment with its strategy, its hooks and its failed replicas.
 
     Attributes:
-        reason: why the cluster began it, such as ``secret db-password has version 3``; left out for a user's.
+        reason: why the cluster started the deployment, such as ``secret db-password has version 3``. Omitted if a user
+            started it.
     """
 
     id: str
@@ -107,8 +111,9 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of a deployment.
 
     Attributes:
-        current_replicas: the replicas of the target that serve now.
-        awaits: ``promotion`` or ``winner`` while it waits for that decision of a user; otherwise null.
+        current_replicas: the number of replicas of the target revision that are currently serving.
+        awaits: ``promotion`` or ``winner`` while the deployment waits for a user to make that decision, and otherwise
+            null.
     """
 
     id: str
@@ -127,10 +132,10 @@ class RevisionItem(Struct, frozen=True, kw_only=True):
     """A revision in the history of an app.
 
     Attributes:
-        number: counts from 1.
-        summary: what has changed since the revision before, such as ``changed image to nginx:2, env.DEBUG``.
-        config_versions, secret_versions: the versions of config files and secrets that its replicas get, by name.
-        spec: a body of ``PUT /apps/{name}`` that restores the revision.
+        number: the revision number, starting at 1.
+        summary: the changes since the previous revision, such as ``changed image to nginx:2, env.DEBUG``.
+        config_versions, secret_versions: the versions of the config files and secrets that its replicas use, by name.
+        spec: a body for ``PUT /apps/{name}`` that restores the revision.
     """
 
     number: int
@@ -163,7 +168,7 @@ def deployment_item(state: State, deployment: Deployment, now_s: float) -> Deplo
 
 
 def _message(state: State, deployment: Deployment, now_s: float) -> str:
-    """The progress of a deployment in progress, else its stored message."""
+    """Return a progress message if the deployment is in progress, and otherwise its stored message."""
     if deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message
     return deployment_message(state, state.apps.get(deployment.app), deployment, now_s)
@@ -249,7 +254,7 @@ def _current_replicas(state: State, deployment: Deployment) -> int:
 
 
 def deployment_message(state: State, app: App | None, deployment: Deployment, now_s: float) -> str:
-    """The progress of a deployment, and what delays it."""
+    """Describe the progress of a deployment, and anything that delays it."""
     return _describe_progress(state, app, deployment, now_s)[0]
 
 
@@ -278,7 +283,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     if seen.counted < seen.wanted:
         hindered = describe_hindrance(state, app, deployment, seen) or _describe_unready(state, app, deployment, seen)
         if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
-            # If old replicas stop first, there is no new one yet that could say so.
+            # If old replicas stop first, no new replica exists yet to report that it is waiting for dependencies.
             hindered = sentence(AwaitsApps(tuple(awaited)), app.name)
         hindered = hindered or _describe_long_stop(state, app)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
@@ -295,7 +300,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
 
 
 def _describe_long_stop(state: State, app: App) -> str:
-    """Return which replica is stopping, if it may take long enough for a user to wonder; "" otherwise."""
+    """Describe a stopping replica that has a long grace period, or return "" if there is none."""
     for task in state.list_app_tasks(app.name):
         spec = state.resolve_spec(task)
         if not task.wanted and may_run(state, task) and spec.stop_grace_period_s > _LONG_STOP_S:
@@ -304,7 +309,10 @@ def _describe_long_stop(state: State, app: App) -> str:
 
 
 def _describe_unready(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
-    """Return why new replicas do not serve. If ports are awaited, the newest such replica stands for all."""
+    """Explain why new replicas are not serving yet.
+
+    If replicas have not opened their ports, report only the newest such replica.
+    """
     tasks = [] if seen.failing else list_new_tasks(state, app, deployment)
     for task in sorted(tasks, key=lambda task: -task.created_at_s):
         if wait := describe_port_wait(state, task):
@@ -337,7 +345,10 @@ def _map_versions(spec: AppSpec, table: str) -> dict[str, int]:
 
 
 def _summarise(state: State, app: App, entry: Revision) -> str:
-    """Describe the change that has led to a revision. Values other than the image are left out: they may be secret."""
+    """Summarize the changes that produced a revision.
+
+    The image is the only value that is shown, because other values may be secret.
+    """
     earlier = app.history[: app.history.index(entry)]
     if not earlier:
         return "first deploy" if entry.number == 1 else "oldest revision that is kept"

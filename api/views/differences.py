@@ -1,4 +1,4 @@
-"""The differences between two specs or two texts, as people read them. Pure."""
+"""Human-readable diffs between two specs or two files."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consensus.model.http_route import HttpRoute
 
 _NAMING_FIELDS = ("name", "app", "mount_path", "key")
 _MOST_COMPARED_LINES = 500
-"""The time to match lines grows with the square of their number. More lines are shown as one change."""
+"""The limit for line-by-line matching, which takes quadratic time. Longer ranges are shown as a single change."""
 _MOST_CHARACTERS = 2000
 
 
@@ -22,7 +22,8 @@ class FieldChange(Struct, frozen=True):
     """A value that a deploy changes.
 
     Attributes:
-        field: such as ``image``, ``env.DEBUG``, ``routes[shop.example.com]``, or ``line 12`` of a config file.
+        field: the path of the value, such as ``image``, ``env.DEBUG``, ``routes[shop.example.com]``, or ``line 12`` of
+            a config file.
         old: the value in use, as text or JSON; null if there is none. Secret values are ``<hidden>``.
         new: the value after the deploy; null if the deploy removes it.
     """
@@ -32,7 +33,7 @@ class FieldChange(Struct, frozen=True):
     new: str | None
 
     def shorten(self) -> FieldChange:
-        """Return a copy without the ends of very long values."""
+        """Return a copy with very long values truncated."""
         old, new = (
             text if text is None or len(text) <= _MOST_CHARACTERS else f"{text[:_MOST_CHARACTERS]}…"
             for text in (self.old, self.new)
@@ -41,7 +42,7 @@ class FieldChange(Struct, frozen=True):
 
 
 def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
-    """Yield the differences between two Structs or parts of them. Items of lists are matched by their names."""
+    """Yield the differences between two Structs, or nested values of them. List items are matched by name."""
     if old == new:
         return
     if isinstance(old, Struct) and type(old) is type(new):
@@ -51,7 +52,7 @@ def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
             yield from compare_values(old.get(key), new.get(key), f"{path}.{key}" if path else str(key))
         return
     before, after = _map_items(old), _map_items(new)
-    # Lists with the same items differ in their order.
+    # If the named items are all equal, the lists differ only in order, and are reported as one change.
     if before is not None and after is not None and before != after:
         for name in {**before, **after}:
             yield from compare_values(before.get(name), after.get(name), f"{path}[{name}]")
@@ -60,7 +61,7 @@ def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
 
 
 def _map_items(items: Any) -> dict[str, Struct] | None:
-    """Return the items of a list by their names; None for other values, and unless each has a name of its own."""
+    """Return a list's items keyed by name, or None if `items` is not a list of uniquely named items."""
     if not isinstance(items, list):
         return None
     named = {_name_item(item): item for item in items}
@@ -80,7 +81,10 @@ def _format(value: Any) -> str | None:
 
 
 def compare_files(old: bytes, new: bytes) -> Iterator[FieldChange]:
-    """Yield the runs of changed lines, each under the number of its first line in `new`; for other data, the sizes."""
+    """Yield each run of changed lines, labelled with the number of its first line in `new`.
+
+    For binary data, yield the two sizes instead.
+    """
     if old == new:
         return
     try:
@@ -101,7 +105,7 @@ def compare_files(old: bytes, new: bytes) -> Iterator[FieldChange]:
 
 
 def _count_same(one: Sequence[str], other: Sequence[str]) -> int:
-    """Count the lines at the beginning that are the same."""
+    """Return the length of the common prefix of two lists of lines."""
     pairs = enumerate(zip(one, other, strict=False))
     return next((number for number, (left, right) in pairs if left != right), min(len(one), len(other)))
 

@@ -1,4 +1,4 @@
-"""Domains: the routes of apps, their certificates, and the nodes that answer them."""
+"""API views of domains, with their HTTP routes, their certificates, and the nodes that serve them."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 Routed = Sequence[tuple[App, HttpRoute]]
-"""The routes of a domain. Only the domain of the dashboard and the API has none."""
+"""The (app, route) pairs of a domain. Empty only for the domain of the dashboard and the API."""
 DomainStatus = Literal["online", "degraded", "offline", "maintenance", "unknown"]
 _UNSEEN = "it has not responded to a probe yet"
 _MAINTENANCE = "the domain is in maintenance"
 
 
 class DomainCertificate(Struct, frozen=True, kw_only=True):
-    """The certificate of a domain.
+    """The TLS certificate of a domain.
 
     Attributes:
-        name: null while there is none.
-        reason: why there is none, or why it is not renewed; else what may keep clients from trusting it. "" if all is
-            well.
+        name: null until there is a certificate.
+        reason: why the certificate was not issued or renewed, or else why clients may not trust it. Empty if there is
+            no problem.
     """
 
     name: str | None
@@ -49,19 +49,19 @@ class DomainCertificate(Struct, frozen=True, kw_only=True):
 
 
 class DomainItem(Struct, frozen=True, kw_only=True):
-    """A domain, with the apps whose routes have it.
+    """A domain, with the apps that have routes on it.
 
     Attributes:
-        namespace: that of its apps. If they share it over several, that of the first one.
+        namespace: the namespace of its apps. If they are in several namespaces, that of the first app.
         url: the shortest URL that the domain serves.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        status: ``online`` if nodes were seen to serve it, and nothing is wrong; ``degraded`` if a node cannot, or some
-            responses fail or are slow; ``offline`` if no node serves it; ``maintenance``; ``unknown`` until the first
-            response.
-        answering_nodes: how many nodes were seen to serve it, of `nodes`.
-        message: why clients get no response: a problem of nodes, of the certificate or of the apps. "" if all is
-            well.
+        status: ``online`` if nodes have been observed serving the domain and there is no problem. ``degraded`` if a
+            node cannot serve it, or some responses fail or are slow. ``offline`` if no node serves it. ``maintenance``
+            in maintenance mode. ``unknown`` until the first response.
+        answering_nodes: how many of the `nodes` have been observed serving the domain.
+        message: why clients get no response, which may be a problem with nodes, the certificate or the apps. Empty if
+            there is no problem.
     """
 
     name: str
@@ -76,12 +76,12 @@ class DomainItem(Struct, frozen=True, kw_only=True):
 
 
 class DomainRoute(Struct, frozen=True, kw_only=True):
-    """A route of a domain.
+    """An HTTP route on a domain.
 
     Attributes:
-        url: the address of its path.
-        serving_replicas: how many replicas take its requests; null for a redirect.
-        settings: the route as the app's spec has it.
+        url: the route's URL, including its path.
+        serving_replicas: how many replicas receive its requests. Null for a redirect.
+        settings: the route as defined in the app's spec.
     """
 
     url: str
@@ -101,10 +101,11 @@ class DomainNode(Struct, frozen=True, kw_only=True):
 
 
 class DomainDetail(DomainItem, frozen=True, kw_only=True):
-    """A domain with its routes and all nodes.
+    """A domain with its routes and its status on each node.
 
     Attributes:
-        page: the HTML that visitors get while no replica responds, and during maintenance; "" for the built-in page.
+        page: the HTML shown to visitors during maintenance and while no replica responds. Empty if the built-in page is
+            used.
     """
 
     routes: list[DomainRoute]
@@ -114,15 +115,15 @@ class DomainDetail(DomainItem, frozen=True, kw_only=True):
 
 
 def routes_by_domain(state: State, reach: Reach) -> Mapping[str, Routed]:
-    """The routes of each domain, by domain, of the apps that the client may read.
+    """Return the routes of the apps that the client may read, grouped by domain.
 
-    Clients that read all namespaces also get the API's domain.
+    Clients that may read all namespaces also get the API's own domain.
     """
     own = get_api_domain(state) if reach.everywhere else None
 
     @cache
     def group_routes(app: str) -> Mapping[str, list[HttpRoute]]:
-        # Once, because an app may have thousands of domains.
+        # Cached, because an app may have thousands of domains.
         routes = defaultdict(list)
         for route in state.apps[app].spec.routes:
             routes[route.domain].append(route)
@@ -186,21 +187,21 @@ def domain_detail(state: State, domain: str, routed: Routed, now_s: float) -> Do
 
 
 def make_url(state: State, route: HttpRoute) -> str:
-    """Return the address of a route: with the port, if the cluster has another one than clients expect."""
+    """Return the URL of a route. The port is included only if it is not the scheme's default."""
     settings = section_of(state.settings, DomainSettings)
     scheme, port, usual = ("http", settings.http_port, 80) if route.tls == OFF else ("https", settings.https_port, 443)
     return f"{scheme}://{route.domain}{'' if port == usual else f':{port}'}{route.path}"
 
 
 def count_serving(state: State, app: App, route: HttpRoute) -> int:
-    """The number of replicas that get the route's requests, without those that were seen not to listen on its port."""
+    """Count the replicas that receive the route's requests, excluding those known not to listen on its port."""
     port = app.spec.port_of(route) or 0
     tasks = filter(state.takes_traffic, state.list_app_tasks(app.name))
     return sum(not task.status.is_port_closed(port) for task in tasks)
 
 
 def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
-    """Yield the reason for each route that no replica serves."""
+    """Yield an explanation for each route that has no serving replica."""
     for app, route in routed:
         if route.redirect is None and not count_serving(state, app, route):
             tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
@@ -209,7 +210,7 @@ def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
 
 
 def _find_silence(state: State, routed: Routed) -> str:
-    """Return why all requests to the domain's apps fail; "" if some do not."""
+    """Return why every request to the domain's apps fails, or "" if some can succeed."""
     reasons = list(_list_silent_apps(state, routed))
     return reasons[0] if reasons and len(reasons) == sum(route.redirect is None for _, route in routed) else ""
 
@@ -226,7 +227,7 @@ def _is_in_maintenance(domain: str, routed: Routed) -> bool:
 def _nodes(state: State, domain: str, routed: Routed) -> Iterator[DomainNode]:
     silence = _MAINTENANCE if _is_in_maintenance(domain, routed) else _find_silence(state, routed)
     row, troubles = state.domain_health.get(domain), _list_troubles(state, domain, routed)
-    # Nodes of earlier versions observe nothing.
+    # Nodes running older versions do not probe domains, so assume that they serve it.
     seen = set(state.nodes if state.feature_level < OBSERVED_DOMAINS else row.answering if row else ())
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         reason = find_domain_problem(state, node, domain) or silence
@@ -246,7 +247,7 @@ def _decide_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> Doma
 def _certificate(
     state: State, choice: CertificateChoice, domain: str, routed: Routed, now_s: float
 ) -> DomainCertificate | None:
-    """That of the first route with one, as in the proxy."""
+    """Return the certificate of the domain's first TLS route, which is the one that the proxy uses."""
     if routed:
         app, route = next(((app, route) for app, route in routed if route.tls != OFF), (None, None))
         if app is None or route is None:
@@ -265,7 +266,7 @@ def _describe_remark(certificate: DomainCertificate | None) -> str:
 
 
 def _problems(state: State, domain: str, certificate: DomainCertificate | None, routed: Routed) -> Iterator[str]:
-    """Yield what is known to keep clients from an answer, the likeliest cause first."""
+    """Yield the known problems that keep clients from getting a response, most likely cause first."""
     if any(app.is_in_maintenance(domain) for app, _ in routed):
         yield _MAINTENANCE
     for node in sorted(state.nodes.values(), key=lambda node: node.id):

@@ -1,4 +1,7 @@
-"""Whether the guarantee of the routes with `durable_responses` holds now."""
+"""The API view of durable responses, which shows whether their guarantee currently holds.
+
+A route with `durable_responses` holds back each HTTP response until the writes before it are on a second node.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +29,13 @@ DurabilityState = Literal["active", "degraded", "blocked", "unreplicated"]
 
 
 class DurabilityView(Struct, frozen=True, kw_only=True):
-    """The durable responses of a namespace.
+    """The status of the durable responses guarantee in a namespace.
 
     Attributes:
-        state: `active` while every acknowledged write is on two nodes; `degraded` while writes are acknowledged
-            without a replica; `blocked` while they wait or fail; `unreplicated` if no volume is replicated.
+        state: `active` while every acknowledged write is on two nodes, `degraded` while writes are acknowledged without
+            being replicated, `blocked` while writes wait or fail, and `unreplicated` if no volume is replicated.
         reason: why the state is not `active`.
-        routes: the addresses of the routes with the option.
+        routes: the URLs of the routes that have `durable_responses` set.
         volumes: the replicated volumes, which the guarantee covers.
         unreplicated_volumes: the other local volumes that are in use. They do not fail over.
     """
@@ -45,7 +48,7 @@ class DurabilityView(Struct, frozen=True, kw_only=True):
 
 
 def make_durability(state: State, namespace: str) -> DurabilityView | None:
-    """Return None if no route of the namespace has the option."""
+    """Return the namespace's durable responses status, or None if none of its routes uses the option."""
     if not (apps := list_durable_apps(state, namespace)):
         return None
     groups = list_replicated_groups(state, namespace)
@@ -74,7 +77,7 @@ def _find_problem(state: State, group: VolumeGroup) -> tuple[DurabilityState, st
     if group.failover is not None or has_lost_writer(state, group):
         return "blocked", f"node {group.writer}, which writes volume {short(name)}, is out of service"
     reason, gated = explain_out_of_sync(state, group), is_gated(state, group)
-    # The writer gives a failing mirror up only when a response waits for it.
+    # The writer drops a failing mirror only when a response is waiting for it, so check the lag alerts too.
     alerts = (AlertKind.COPY_LATE.id_of(live_id(name, node_id)) for node_id in group.in_sync_ids)
     if not reason and gated and all(each in state.alerts for each in alerts):
         reason = f"the replica of volume {short(name)} is lagging"

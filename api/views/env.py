@@ -1,4 +1,4 @@
-"""Hides the values of environment variables from clients who may only read."""
+"""Redacts the values of environment variables for read-only clients."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ _FIELDS = ("env", "environment", "build_args", "variables")
 
 
 def without_env_values(value: T) -> T:
-    """`value`, a Struct or its JSON form, with `HIDDEN` for the value of each variable in it, at any depth."""
+    """Return `value` with the value of every environment variable in it replaced by `HIDDEN`.
+
+    `value` is a Struct or its JSON form, and is searched recursively.
+    """
     shown: Any = value
     if isinstance(value, Struct):
         fields = {name: getattr(value, name) for name in value.__struct_fields__}

@@ -8,5 +8,8 @@ from msgspec import Struct
 
 
 def same_fields(kind: type[Struct], value: object) -> dict[str, Any]:
-    """The values of those fields of `value` that `kind` has, too, by name. `value` must have all fields of `kind`."""
+    """Return the fields of the Struct type `kind`, with their values taken from `value`.
+
+    `value` must have all of these fields.
+    """
     return {name: getattr(value, name) for name in kind.__struct_fields__}

@@ -1,4 +1,4 @@
-"""The findings about a container, as clients see them."""
+"""API views of findings, which are a node's machine-readable diagnoses of a container's problems."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from consensus.model.task import TaskStatus
 
 
 class ClosedPorts(Struct, frozen=True):
-    """A range of container ports, with both ends."""
+    """An inclusive range of container ports on which nothing listens."""
 
     first: int
     last: int
 
 
 class FindingView(Struct, frozen=True):
-    """Something that a node has found in a container.
+    """A problem or condition that a node has detected in a container.
 
     Attributes:
         kind: ``closed_port``, ``slow_start``, ``wrong_port``, ``inferred_port``, ``crash_loop``, ``fenced``,
             ``pending_check`` or ``awaits_container``. Later versions may add kinds.
-        ports: the awaited ports on which nothing listens.
+        ports: the expected ports on which nothing listens.
         listening: up to eight TCP ports on which the program listens instead.
-        check: for ``pending_check``, the field of the spec: ``post_start``, ``startup_check``, ``health_check`` or
-            ``readiness_check``; otherwise empty.
+        check: for ``pending_check``, the spec field that defines the check: ``post_start``, ``startup_check``,
+            ``health_check`` or ``readiness_check``. Otherwise empty.
     """
 
     kind: str

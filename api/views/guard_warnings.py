@@ -1,4 +1,4 @@
-"""Warnings about workloads whose guards a node without the overlay cannot enforce. Pure."""
+"""Warnings about network restrictions ("guards") that nodes without the overlay network cannot enforce."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.store.state import State
 
 
 def warn_of_placement(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
-    """Warnings about the `specs` that may run unguarded, or that no node may run because of their guards."""
+    """Warn about specs that may run without their network restrictions, or that cannot run because of them."""
     nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
     bare = [node for node in nodes if not node.filters_packets]
     for written in specs if bare else ():
@@ -32,7 +32,7 @@ def warn_of_placement(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[s
 
 
 def warn_of_replicas(state: State, app: App) -> list[str]:
-    """A warning if replicas of the app run without their guard."""
+    """Warn if replicas of the app run on nodes that do not enforce its network restrictions."""
     bare = {node.id for node in state.nodes.values() if not node.filters_packets}
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and task.node_id in bare] if bare else []
     if not tasks or not (guard := name_guard(state, app.name, app.spec)):

@@ -1,4 +1,4 @@
-"""The numbers of healthy and unhealthy nodes, containers and services, kept current by the changes of the State."""
+"""Counts healthy and unhealthy nodes, containers and services, incrementally as the cluster state changes."""
 
 from __future__ import annotations
 
@@ -18,15 +18,18 @@ from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 
 Count = Literal["containers", "healthy", "unhealthy", "unchecked", "services", "answered", "silent"]
-"""What is counted. Of the services, those with a working replica or none wanted are `answered`, and `silent` ones have
-only failing replicas."""
+"""The name of a counter.
+
+A service counts as `answered` if it has a working replica or needs no replicas, and as `silent` if it has only failing
+replicas.
+"""
 
 
 class _Counted(NamedTuple):
-    """What one task or service adds to the counts of its namespace.
+    """The contribution of one task or service to the counters of its namespace.
 
     Attributes:
-        app: of a task, which it makes `working` or `failing`.
+        app: for a task, its app. `working` and `failing` are also tallied per app.
     """
 
     namespace: str
@@ -37,9 +40,9 @@ class _Counted(NamedTuple):
 
 
 class HealthCounts:
-    """Counts only the rows that differ from those of the last State, so any State may follow any other.
+    """Health counters that are updated by diffing each State against the previous one.
 
-    It keeps four tables of that State in memory. Only one thread may use it.
+    States may be passed in any order. Four tables of the previous State stay in memory. Not thread-safe.
     """
 
     def __init__(self) -> None:
@@ -58,7 +61,7 @@ class HealthCounts:
         self._stale_apps: set[str] = set()
 
     def count(self, state: State, reach: Reach) -> tuple[int, Counter[Count]]:
-        """Return the number of healthy nodes, and the counts of the namespaces in `reach`."""
+        """Return the number of healthy nodes, and the counters summed over the namespaces in `reach`."""
         self._follow(state)
         if reach.namespaces is None:
             counts = self._total.copy()
@@ -92,7 +95,7 @@ class HealthCounts:
                 services.update(() if app is None else app.service_names)
         for name in services:
             self._replace(self._of_services, name, self._count_service(state, name))
-        # Last, so that all is done again after an error.
+        # Update these last, so that the next call redoes all the work after an error.
         self._stale_apps = set()
         self._nodes, self._tasks, self._apps, self._services = state.nodes, state.tasks, state.apps, state.services
 
@@ -153,12 +156,15 @@ def _count_task(state: State, task: Task | None) -> _Counted | None:
 
 
 def _is_unhealthy(task: Task) -> bool:
-    """Whether a container has failed or finds no node. While it pulls or starts, it is neither healthy nor not."""
+    """Return whether a container has failed or cannot be placed on a node.
+
+    A container that is pulling its image or starting counts as neither healthy nor unhealthy.
+    """
     is_faulty = task.status.keeps_crashing or task.status.has_wrong_port or task.lacks_place
     return is_faulty or _has_ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
 
 
 def _has_ended_badly(task: Task) -> bool:
-    """Whether a container has ended, except one that has completed for good, or has exited cleanly."""
+    """Return whether a container has terminated, other than by a final completion or a clean exit."""
     state = task.status.state
     return state.terminal and not (state is TaskState.COMPLETED and (task.status.final or task.status.is_recycling))

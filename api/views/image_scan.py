@@ -1,4 +1,4 @@
-"""Vulnerabilities of images."""
+"""API views of image vulnerability scans."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ class SeveritiesView(Struct, frozen=True, kw_only=True):
 
 
 class ImageScanView(Struct, frozen=True, kw_only=True):
-    """The latest scan of an image.
+    """The latest vulnerability scan of an image.
 
     Attributes:
-        database_updated_at: the age of the vulnerability database.
-        compliant: whether no security policy objects to the image.
-        objections: what the security policies object to.
-        warnings: what the scan says nothing about, such as Java archives that were not identified.
+        database_updated_at: when the vulnerability database was last updated.
+        compliant: whether the image satisfies all security policies.
+        objections: the security policy violations.
+        warnings: gaps in the scan's coverage, such as Java archives that were not identified.
     """
 
     image: str
@@ -41,7 +41,7 @@ class ImageScanView(Struct, frozen=True, kw_only=True):
 
 
 class VulnerabilityItem(Struct, frozen=True, kw_only=True):
-    """A vulnerability in a package of an image. `fixed_version` is empty while there is none."""
+    """A vulnerability in a package of an image. `fixed_version` is empty if no fix is available."""
 
     id: str
     name: str
@@ -70,7 +70,7 @@ def vulnerability_item(one: Vulnerability) -> VulnerabilityItem:
 
 
 def objections(state: State, image: str, scan: ImageScan, namespace: str, now_s: float) -> list[str]:
-    """What the policies of `namespace` object to in `image`, by its latest scan."""
+    """Describe how `image` violates the security policies of `namespace`, according to `scan`."""
     known = {scan_key(image): scan}
     return [
         describe_objection(image, objection)
@@ -79,7 +79,7 @@ def objections(state: State, image: str, scan: ImageScan, namespace: str, now_s:
 
 
 def scans_of_app(state: State, app: App, now_s: float) -> list[ImageScanView]:
-    """The scans of the images of the app's containers and hooks, as far as there are some."""
+    """Return the available scans of the images that the app's containers and hooks use."""
     if not state.image_scans:
         return []
     found = []

@@ -1,4 +1,4 @@
-"""The last look at the tags of an app."""
+"""API views of automatic image updates: the result of the last check of an app's tags for new images."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from consensus.store.state import State
 
 
 class NewImageView(Struct, frozen=True, kw_only=True):
-    """A tag that has another digest than the app.
+    """A tag that now points to a different digest than the one that the app runs.
 
     Attributes:
-        tried: whether the app has had the image, or a rollout of it. It is then not rolled out automatically.
+        tried: whether the app has already run this image, or a rollout of it was attempted. If so, it is not rolled out
+            automatically.
     """
 
     image: str
@@ -24,11 +25,11 @@ class NewImageView(Struct, frozen=True, kw_only=True):
 
 
 class ImageCheckView(Struct, frozen=True, kw_only=True):
-    """The last check of the tags of an app with `image_updates`.
+    """The last check for new images of an app that has `image_updates` set.
 
     Attributes:
-        problem: why a tag was not looked up, or why its image was not rolled out.
-        owner: the user for whom the updates act; null if there is none.
+        problem: why a tag could not be resolved, or why its image was not rolled out.
+        owner: the user on whose behalf the updates run, or null.
     """
 
     checked_at: str
@@ -38,7 +39,7 @@ class ImageCheckView(Struct, frozen=True, kw_only=True):
 
 
 def describe_image_check(state: State, app: App) -> ImageCheckView | None:
-    """Return None if nobody has looked yet."""
+    """Return the view of the app's last check for new images, or None if there has been no check yet."""
     check = state.image_checks.get(app.name)
     if check is None or check.checked_at_s is None:
         return None

@@ -1,4 +1,4 @@
-"""Jobs and their runs."""
+"""API views of jobs and their runs."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ class JobItem(Struct, frozen=True, kw_only=True):
     """A job.
 
     Attributes:
-        next_run_at: the next time of the schedule; null if there is none.
+        next_run_at: the next scheduled run time, or null.
         skipped: the last run that was skipped, and why.
-        owner: the user for whom its schedule acts; null if there is none.
-        message: what the job's new version waits for before it runs; "" if nothing.
+        owner: the user on whose behalf scheduled runs execute, or null.
+        message: what the job's new version is waiting for before it can run. Empty if it is not waiting.
     """
 
     name: str
@@ -87,10 +87,10 @@ class RunItem(Struct, frozen=True, kw_only=True):
 
 
 class RunContainer(Struct, frozen=True, kw_only=True):
-    """An attempt of a run.
+    """A container that executes one attempt of a job run.
 
     Attributes:
-        index: the part of the run, from 0.
+        index: the completion index that the container works on, starting at 0.
     """
 
     id: str

@@ -1,4 +1,4 @@
-"""Namespaces with the numbers of their rows."""
+"""API views of namespaces, with counts of the objects in each."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ class NamespaceItem(Struct, frozen=True):
 
 
 def rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
-    """Namespace → table → the number of rows. `default` always exists, others while they contain a row.
+    """Return the number of rows per namespace and table.
 
-    Backup schedules are left out: they are in the namespaces of their volumes.
+    The `default` namespace always exists. Any other exists only while it contains a row. Backup schedules are not
+    counted, because they are in the namespaces of their volumes.
     """
     tables = {table: lookups.IN_NAMESPACE[table] for table in NAMED_TABLES - {"backup_schedules"}}
 
@@ -44,9 +45,9 @@ def rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
 
 
 def namespace_items(state: State, readable: Mapping[str, Reach]) -> Mapping[str, NamespaceItem]:
-    """The namespaces in which the client may read at least one kind of rows, by name.
+    """Return the namespaces in which the client may read at least one resource type, keyed by name.
 
-    `readable`: table → the namespaces in which the client may read its rows, for each of NAMED_TABLES.
+    `readable` maps each table in NAMED_TABLES to the namespaces in which the client may read its rows.
     """
 
     counts = rows_by_namespace(state)

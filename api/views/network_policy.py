@@ -1,4 +1,4 @@
-"""Network policies, and the containers that they select."""
+"""API views of network policies, with the containers that they select."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ class NetworkPolicyItem(Struct, frozen=True, kw_only=True):
     """A network policy.
 
     Attributes:
-        containers: the containers that it selects now.
-        not_enforced_on: the nodes without an overlay, on which it holds only for connections to published ports. The
-            `network` of the node says why. Also the nodes with the condition ``no_isolation``.
+        containers: the containers that it currently selects.
+        not_enforced_on: the nodes that do not fully enforce the policy. These are nodes with the condition
+            ``no_isolation``, and nodes without the overlay network, where it applies only to connections to published
+            ports. A node's `network` says why it has no overlay.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Nodes: their replicated state, and their vitals from gossip."""
+"""API views of nodes, which combine the Raft state with resource metrics from gossip."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ from consensus.store.tables import find_namespace
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):
-    """The resources of a node: cores of CPU, and bytes. Available is what the node last reported as free."""
+    """The resources of a node: CPU in cores, memory and disk in bytes.
+
+    The available amounts are those that the node last reported as free.
+    """
 
     cpu_total: float
     cpu_available: float
@@ -36,10 +39,10 @@ class NodeResources(Struct, frozen=True, kw_only=True):
 
 
 class _Node(Struct, frozen=True, kw_only=True):
-    """The part of a node that both the list and the details have.
+    """The node fields that the list view and the detail view share.
 
     Attributes:
-        cloud_instance: the name of the cloud instance that has become this node; null for other machines.
+        cloud_instance: the name of the cloud instance that runs this node, or null for other machines.
     """
 
     id: str
@@ -100,12 +103,12 @@ class CapabilityView(Struct, frozen=True):
 
 
 class NodeNetwork(Struct, frozen=True):
-    """The part of a node in the overlay network.
+    """A node's subnets and status in the overlay network.
 
     Attributes:
         overlay_status: ``connected``, ``degraded`` or ``disabled``.
-        overlay_message: why it is not connected.
-        capabilities: what the overlay found on the machine; empty until its daemon has looked.
+        overlay_message: why the node is not connected.
+        capabilities: the networking capabilities detected on the machine. Empty until its daemon has checked.
     """
 
     subnet: str | None
@@ -123,7 +126,7 @@ class HostPortView(Struct, frozen=True):
 
 
 class ConditionView(Struct, frozen=True):
-    """A problem of a node that is not lost.
+    """A problem on a node that is otherwise still in service.
 
     Attributes:
         type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation``,
@@ -141,8 +144,8 @@ class NodeDevice(Struct, frozen=True):
 
     Attributes:
         name: its CDI name, such as ``nvidia.com/gpu=0``.
-        reserved: whether a replica has it for itself.
-        container_id: that replica, if the user may see it.
+        reserved: whether a replica has exclusive use of it.
+        container_id: the ID of that replica, if the user may see it.
     """
 
     name: str
@@ -151,7 +154,7 @@ class NodeDevice(Struct, frozen=True):
 
 
 class NodeStoragePool(Struct, frozen=True):
-    """Whether a node can have a storage pool, which volumes with copies need.
+    """Whether a node supports a storage pool, which replicated volumes require.
 
     Attributes:
         kind: ``path`` for a directory on btrfs, ``file`` for a file on a loop device; empty if it is not available.
@@ -169,7 +172,7 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
     Attributes:
         taken_ports: published ports that another program uses.
         missing_paths: paths that containers mount and that do not exist on the node.
-        devices: those in the node's CDI files.
+        devices: the devices listed in the node's CDI files.
         conditions: the problems of the node.
         storage_pool: null until the node has reported it.
     """
@@ -187,16 +190,17 @@ class NodeDetail(_Node, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True):
-    """What is still on a drained node: a container, an unmounted volume with copies, or a provider's floating address.
+    """A container, unmounted replicated volume, cloud floating IP or operation that remains on a draining node.
 
     Attributes:
-        id: of the container, the name of the volume, or the address.
+        id: the container's ID, the volume's name, or the IP address.
         app: empty for a volume or an address.
-        volume: the volume with copies that it is, or whose move it waits for; else empty.
-        message: what it waits for.
+        volume: the name of the replicated volume, or of the volume whose move the container is waiting for. Otherwise
+            empty.
+        message: what it is waiting for.
         blocked: whether it will not move automatically.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
-        operation: whether it is a migration, a restore or another operation that must end first.
+        operation: whether it is a migration, a restore or another operation that must finish first.
     """
 
     id: str
@@ -209,11 +213,11 @@ class DrainRemaining(Struct, frozen=True):
 
 
 class DrainView(Struct, frozen=True):
-    """The progress of a drain: `done` of `total` containers are gone.
+    """The progress of a drain: `done` of `total` containers have left the node.
 
     Attributes:
-        copies: what becomes of the node's copies of other nodes' volumes, and of its undo data. The drain is done
-            although they are there, but `leave` and the deletion of a cloud machine wait for them.
+        copies: messages about the node's replicas of other nodes' volumes, and about its undo data. These do not hold
+            up the drain, but `leave` and the deletion of a cloud machine wait for them.
     """
 
     total: int
@@ -253,7 +257,10 @@ def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
 
 
 def status_of(node: Node) -> str:
-    """The status for clients. For a ready node that accepts no new containers, it is the reason for that."""
+    """Return the node's status for API clients.
+
+    For a ready node that accepts no new containers, the status names the reason.
+    """
     if node.status is not NodeStatus.READY:
         return node.status.value
     if node.obstacle is not None:
@@ -265,7 +272,7 @@ def _resources(node: Node, member: MemberView | None) -> NodeResources:
     facts = node.facts
     vitals = member.vitals if member is not None else None
     if vitals is None:
-        # Without vitals the load is unknown, so report no free resources.
+        # Without metrics the load is unknown, so report no free resources.
         return NodeResources(
             cpu_total=facts.cpu_cores,
             cpu_available=0.0,
@@ -286,7 +293,7 @@ def _resources(node: Node, member: MemberView | None) -> NodeResources:
 
 SEE_CONTAINERS = Need(Access.VIEW, "containers:read")
 Members = Mapping[str, MemberView]
-"""The result of `ClusterView.members`. Call it once for each response, because it copies the table of members."""
+"""The result of `ClusterView.members`. Call that only once per response, because it copies the member table."""
 
 
 def node_item(state: State, cluster: ClusterView, members: Members, node: Node) -> NodeItem:
@@ -319,7 +326,10 @@ def _cloud_instance(state: State, node: Node) -> str | None:
 
 
 def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: Reach) -> NodeDetail:
-    """The details of a node. `containers` has only those within `reach`; a node runs containers of all namespaces."""
+    """Return the detail view of a node.
+
+    A node runs containers of all namespaces, so `containers` is filtered to the namespaces in `reach`.
+    """
     members = cluster.members()
     item, member = node_item(state, cluster, members, node), members.get(node.id)
     tasks = sorted(state.list_node_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
@@ -368,7 +378,10 @@ def node_network(node: Node, member: MemberView | None) -> NodeNetwork:
 
 
 def _overlay_status(node: Node, member: MemberView | None) -> tuple[OverlayStatus, str]:
-    """Status and reason. A node that the other members do not reach is degraded, whatever it reported last."""
+    """Return the node's overlay status and the reason for it.
+
+    A node that the other members cannot reach is degraded, regardless of what it last reported.
+    """
     if node.facts.overlay is OverlayMode.OFF:
         return OverlayStatus.DISABLED, node.facts.overlay_reason
     if member is None or member.state != "alive":

@@ -1,4 +1,4 @@
-"""Node pools with what they have now."""
+"""API views of node pools, with their current size and cost."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from consensus.store.state import State
 
 
 class NodePoolItem(Struct, frozen=True, kw_only=True):
-    """Equal cloud machines, of which there are as many as containers need.
+    """A node pool: a group of identical cloud machines that scales with the needs of containers.
 
     Attributes:
-        min, max: the bounds of the number of machines.
+        min, max: the minimum and maximum number of machines.
         provider: the name of a cloud provider.
-        remove_after: how long a machine must not have been needed before it is removed.
-        monthly_cost_limit: in the provider's currency.
-        hourly_price: of one machine; null for the provider's own.
-        machines: how many machines it has, those that are being created included.
-        ready: how many of them are ready nodes.
-        deleting: how many further ones are being deleted.
-        monthly_cost: of `machines`, in `currency`; null if the price is unknown.
-        message: what the pool does, or why it does not do what containers need.
+        remove_after: how long a machine must be unneeded before it is removed.
+        monthly_cost_limit: the cost limit, in the provider's currency.
+        hourly_price: the price of one machine, or null to use the provider's price.
+        machines: the current number of machines, including those being created.
+        ready: how many of those machines are ready nodes.
+        deleting: how many additional machines are being deleted.
+        monthly_cost: the cost of `machines`, in `currency`. Null if the price is unknown.
+        message: what the pool is doing, or why it cannot provide the capacity that containers need.
     """
 
     name: str

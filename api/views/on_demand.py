@@ -1,4 +1,4 @@
-"""A mapping that makes only the values that are asked for."""
+"""A lazy mapping that computes each value on first access."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ V = TypeVar("V")
 
 
 class OnDemand(Mapping[K, V]):
-    """A view of a State, of which most requests need one entry. Each value is made once.
+    """A read-only mapping that computes each value on first access, and caches it.
+
+    Used for views of the cluster state, from which most requests need only one entry.
 
     Args:
-        find: returns the value of a key, or None if there is none.
-        list_candidates: returns distinct keys, among which are all that have a value.
+        find: returns the value for a key, or None if the key is absent.
+        list_candidates: returns distinct keys that include every key with a value. It may include absent keys.
     """
 
     def __init__(self, find: Callable[[K], V | None], list_candidates: Callable[[], Iterable[K]]) -> None:

@@ -1,4 +1,4 @@
-"""The overlay network: its address ranges, and the part of each node."""
+"""API views of the overlay network: its address ranges, and each node's subnets and status."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consensus.store.state import State
 
 
 class OverlayNode(Struct, frozen=True):
-    """The part of a node in the overlay network.
+    """A node's subnets and status in the overlay network.
 
     Attributes:
         mode: ``vxlan``, ``host-gw`` or ``off``.
@@ -29,12 +29,12 @@ class OverlayNode(Struct, frozen=True):
 
 
 class OverlayView(Struct, frozen=True, kw_only=True):
-    """The network between the containers of all nodes.
+    """The overlay network, which connects the containers of all nodes.
 
     Attributes:
         service_range: the virtual addresses of services.
         encryption: ``wireguard`` or ``off``.
-        subnets_total: the number of nodes for which the IPv4 ranges suffice.
+        subnets_total: the number of node subnets that fit into the IPv4 ranges.
     """
 
     ranges: list[str]

@@ -1,4 +1,7 @@
-"""Objects that act without a request, with their owners."""
+"""API views of automations and their owners.
+
+An automation is an object that acts on a user's behalf without a request, such as a pipeline or a backup schedule.
+"""
 
 from __future__ import annotations
 
@@ -12,19 +15,21 @@ from consensus.store.state import State
 
 
 class OwnedItem(Struct, frozen=True, kw_only=True):
-    """An object that acts without a request.
+    """An automation: an object that acts on a user's behalf without a request.
 
     Attributes:
-        name: of the object; for image updates the app's, and for an export ``logging`` or ``tracing``.
-        namespace: null if it belongs to the whole cluster.
-        owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
+        name: the object's name. For image updates it is the app's name, and for an export ``logging`` or ``tracing``.
+        namespace: null if the object belongs to the whole cluster.
+        owner: the user on whose behalf it acts. Null if that user was deleted, or if the object predates ownership.
         node_power: whether it has node access.
-        granted_by: the user who has given it that power; null if there is none.
-        chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
-            It also stops when one of them is deleted or lacks the permissions.
-        responsible: the users of `owner`, `granted_by` and `chosen_by` together.
-        stopped: why it does not act, and the way out; null if it acts.
-        stops_with_owner: whether it stops when its owner is deleted. Otherwise it passes to whoever deletes the owner.
+        granted_by: the user who granted it node access, or null.
+        chosen_by: for each field that sets where it sends data or gets code from, the user who last changed that field,
+            or null if the user was deleted. The automation also stops if one of these users is deleted or lacks the
+            permissions.
+        responsible: all the users in `owner`, `granted_by` and `chosen_by`.
+        stopped: why it is stopped and how to fix that, or null if it is active.
+        stops_with_owner: whether it stops when its owner is deleted. Otherwise, the user who deletes the owner becomes
+            its new owner.
     """
 
     kind: DelegateKind
@@ -40,7 +45,7 @@ class OwnedItem(Struct, frozen=True, kw_only=True):
 
 
 def name_owner(state: State, kind: DelegateKind, key: str) -> str | None:
-    """Return the name of the user for whom an object acts; None if there is none."""
+    """Return the name of the user who owns an automation, or None if it has no owner."""
     owner = owners.find_owner(state, kind, key)
     return None if owner is None else owner.user_id
 

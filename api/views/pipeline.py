@@ -1,4 +1,4 @@
-"""Pipelines."""
+"""API views of CI/CD pipelines."""
 
 from __future__ import annotations
 
@@ -25,12 +25,13 @@ from consensus.store.state import State
 
 
 class PipelineItem(Struct, frozen=True, kw_only=True):
-    """A pipeline.
+    """A CI/CD pipeline.
 
     Attributes:
-        last_run_status: pending, running, success, failed or canceled; null before the first run, as are the other two.
-        last_run_message: why it failed.
-        owner: the user for whom it acts; null if there is none.
+        last_run_status: pending, running, success, failed or canceled. All three `last_run_*` fields are null before
+            the first run.
+        last_run_message: why the last run failed.
+        owner: the user on whose behalf the pipeline runs, or null.
     """
 
     id: str
@@ -47,21 +48,21 @@ class PipelineItem(Struct, frozen=True, kw_only=True):
 
 
 class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
-    """A pipeline with its settings.
+    """A CI/CD pipeline with its settings.
 
     Attributes:
         deployment_config: null if nothing is deployed.
-        webhook_url: gets a POST request when a run begins and when it ends; empty if there is none.
-        webhook_secret: the name of the secret that signs these requests.
-        status_config: how the git server shows the status of commits; null if it does not.
-        repository_secret: the name of the secret with the login for the repository.
-        host_key_fingerprints: of the keys that the SSH server may have; empty before the first connection.
-        poll_interval: how often the cluster polls for a new commit or tag; null for never.
-        trigger_config: what triggers a run.
-        cache_config: directories that stay between runs.
-        run_config: how long a run may take, and how many are kept.
-        steps: commands in containers; empty if `build_command` and `test_command` say them.
-        stack_config: the files of the stack that it deploys; null for the pipeline of an app.
+        webhook_url: a URL that receives a POST request when a run starts and when it ends. Empty if there is none.
+        webhook_secret: the name of the secret that signs those requests.
+        status_config: how commit statuses are reported to the git server, or null if they are not.
+        repository_secret: the name of the secret with the repository's credentials.
+        host_key_fingerprints: the fingerprints of the accepted SSH host keys. Empty before the first connection.
+        poll_interval: how often the cluster polls for a new commit or tag, or null if it does not.
+        trigger_config: the events that start a run.
+        cache_config: the directories to cache between runs.
+        run_config: the timeout of a run, and the number of runs to retain.
+        steps: the commands to run in containers. Empty if `build_command` and `test_command` are used instead.
+        stack_config: the files of the stack that it deploys. Null for an app's pipeline.
     """
 
     build_config: PipelineBuild
@@ -81,7 +82,7 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
 
 
 def last_runs(state: State) -> Mapping[str, PipelineRun]:
-    """The newest run of each pipeline."""
+    """Return the newest run of each pipeline, keyed by pipeline name."""
     return OnDemand(lambda name: next(reversed(runs_of(state, name)), None), lambda: state.pipelines)
 
 

@@ -1,4 +1,4 @@
-"""The runs of pipelines."""
+"""API views of CI/CD pipeline runs."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ class RunStepItem(Struct, frozen=True):
 
 
 class PipelineRunItem(Struct, frozen=True, kw_only=True):
-    """A run of a pipeline.
+    """A run of a CI/CD pipeline.
 
     Attributes:
-        number: counts the runs of the pipeline.
+        number: the run's sequence number within its pipeline.
         reason: why it started: manual, push, schedule, rerun or rollback.
         commit_hash, commit_message, author: null until the repository has been read.
-        tag: the tag that it builds; null for the commit of a branch.
+        tag: the git tag that it builds, or null if it builds a commit on a branch.
         status: pending, running, success, failed or canceled.
-        step: clone, the name of a step with a command, such as build or test, image or deploy.
-        message: why the run failed, or what it waits for.
-        steps: those that the run has reached.
-        tests: the results in the test reports; null if there are none.
-        image: the deployed image; empty before.
+        step: the current step: clone, image, deploy, or the name of a command step such as build or test.
+        message: why the run failed, or what it is waiting for.
+        steps: the steps that the run has reached.
+        tests: the results from the test reports, or null if there are none.
+        image: the deployed image. Empty until it is deployed.
         deployment_id: null if the run created the app.
-        node_id: the node that executes the run, and has its log; null while the run waits.
+        node_id: the node that executes the run and stores its log. Null while the run is pending.
     """
 
     id: str

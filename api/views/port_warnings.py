@@ -1,4 +1,4 @@
-"""The warning about a stack's service `web` that runs, but does not listen on its port. Pure."""
+"""Warns if a stack's `web` service is running but does not listen on its port."""
 
 from __future__ import annotations
 
@@ -11,13 +11,17 @@ from consensus.store.state import State
 from runtime.health.port_verdict import describe_closed
 
 _STARTING_S = 10.0
-"""A replica whose predecessor had no port serves at once, before its program can listen."""
+"""The startup grace period before warning.
+
+A replica whose predecessor had no port counts as serving immediately, before its program has had time to listen.
+"""
 
 
 def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
-    """Return a warning if no replica listens on the port in the service's variable PORT.
+    """Return a warning if no replica listens on the port in the service's PORT variable.
 
-    Nodes report the ports of domains themselves. They wait for this one only briefly, since `web` may be a worker.
+    Nodes already report closed ports that domains route to. They wait only briefly for this port, because `web` may be
+    a background worker.
     """
     spec = app.spec
     if short(app.name) != "web" or STACK_LABEL not in spec.labels:

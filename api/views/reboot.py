@@ -1,4 +1,4 @@
-"""Reboots of machines: the order, its checks and its progress."""
+"""API structs for rolling reboots: the request, the preflight results and the progress."""
 
 from __future__ import annotations
 
@@ -18,14 +18,16 @@ _LONGEST_TIMEOUT_S = 7 * 86400.0
 
 
 class RebootBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """An order to reboot machines, one at a time.
+    """The request to reboot machines, one at a time.
 
     Attributes:
-        nodes: in the order of their reboots.
-        all: every node, the leader last, in place of `nodes`.
-        accept_gap: go on although apps, floating addresses or the quorum stop while a machine is down.
-        dry_run: only check.
-        timeout: how long each stage of a node may take: its drain, its reboot, and the return of apps and copies.
+        nodes: the node IDs, in reboot order.
+        all: reboot every node, with the leader last. Use instead of `nodes`.
+        accept_gap: proceed even if apps, floating IP addresses or the quorum would be unavailable while a machine is
+            down.
+        dry_run: only run the checks.
+        timeout: the timeout for each stage on each node: the drain, the reboot, and the recovery of apps and volume
+            replicas.
     """
 
     nodes: list[str] = field(default_factory=list)
@@ -35,7 +37,7 @@ class RebootBody(Struct, frozen=True, forbid_unknown_fields=True):
     timeout: Duration = "15m"
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field and message."""
+        """Yield a (field, message) pair for each validation error that the field types cannot catch."""
         if self.all == bool(self.nodes):
             yield "nodes", "expected either the ids of nodes, or `all`"
         if twice := [node_id for node_id, count in Counter(self.nodes).items() if count > 1]:
@@ -48,12 +50,12 @@ class RebootBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RebootPlan(Struct, frozen=True, kw_only=True):
-    """The result of the checks before a reboot.
+    """The result of the preflight checks for a rolling reboot.
 
     Attributes:
-        nodes: in the order of their reboots.
-        problems: why the reboot cannot be done. Only a dry run lists any.
-        gaps: what stops while a machine is down.
+        nodes: the node IDs, in reboot order.
+        problems: the reasons why the reboot cannot proceed. Only a dry run returns any.
+        gaps: the expected downtime: what would be unavailable while a machine is down.
     """
 
     nodes: list[str]
@@ -62,16 +64,16 @@ class RebootPlan(Struct, frozen=True, kw_only=True):
 
 
 class RebootProgress(Struct, frozen=True, kw_only=True):
-    """A rolling reboot of machines.
+    """The progress of a rolling reboot.
 
     Attributes:
-        nodes: in the order of their reboots.
-        rebooted: the nodes that are back from their reboot.
-        node_id: the node whose turn it is, or at which the reboot has ended.
-        message: what the stage waits for, or why the reboot has failed or was cancelled. It may name apps, and is
-            empty without the permission to read all containers.
-        cancelling: whether the reboot ends as soon as the node is back.
-        timeout: how long each stage may take, in seconds.
+        nodes: the node IDs, in reboot order.
+        rebooted: the nodes that have rebooted and come back.
+        node_id: the current node, or the node at which the reboot ended.
+        message: what the stage is waiting for, or why the reboot failed or was cancelled. It may name apps, so it is
+            empty without permission to read all containers.
+        cancelling: whether the reboot will end as soon as the current node is back.
+        timeout: the timeout for each stage, in seconds.
     """
 
     id: str
@@ -95,7 +97,7 @@ class RebootState(Struct, frozen=True):
 
 
 def make_reboot_state(state: State, reach: Reach) -> RebootState:
-    """Return the view of the reboot. `reach` has the namespaces whose containers the user may see."""
+    """Return the view of the reboot. `reach` is the set of the namespaces whose containers the user may see."""
     run = find_reboot(state)
     if run is None:
         return RebootState(None)

@@ -1,4 +1,4 @@
-"""The copies of a volume on other nodes, with their lag, their moves and their failovers."""
+"""API views of volume replication: replicas (mirrors) and their lag, moves between nodes, and failovers."""
 
 from __future__ import annotations
 
@@ -27,23 +27,25 @@ from runtime.volumes.mirrors.services import MirrorStatus
 from runtime.volumes.mirrors.stamps import UNKNOWN_AGE_S
 
 ReadRounds = Callable[[VolumeGroup], Mapping[str, Mapping[str, MirrorStatus]]]
-"""Returns the newest rounds of a group by node and key. Nodes that have not answered are left out."""
+"""A function that returns the latest sync status of a volume group's mirrors, by node ID and volume key.
+
+Nodes that have not responded are omitted.
+"""
 
 
 class VolumeCopyView(Struct, frozen=True, kw_only=True):
-    """The data of a volume on one node.
+    """The copy of a volume's data on one node: either the writer's or a replica.
 
     Attributes:
-        zone: null if the node has none, and for users who may not read nodes.
-        role: `writer` or `copy`.
-        state: the writer is `writing`, its data is `missing`, or without a leader it is `unknown` whether it is fenced.
-            A copy is `ready`, `late` if its lag is above `max_loss`,
-            `damaged` until it is rebuilt,
-            `syncing` until it has all data of the current writer, or `unknown` if its node did not respond.
-            Both are `unreachable` while their node is offline.
-        lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or
-            cannot tell.
-        data_at: up to which time the copy has the data; null if the node has not said so.
+        zone: null if the node has no zone, or the user may not read nodes.
+        role: `writer`, or `copy` for a replica.
+        state: for the writer, `writing`, `missing` if its data is gone, or `unknown` if there is no leader and it may
+            be fenced. For a replica, `ready`, `late` if its lag exceeds `max_loss`, `damaged` until it is rebuilt,
+            `syncing` until it has all of the current writer's data, or `unknown` if its node did not respond. Either
+            role is `unreachable` while its node is offline.
+        lag_s: an upper bound on the age of the replica's data. Null for the writer, and if the node has not reported it
+            or cannot determine it.
+        data_at: the time up to which the replica has the data. Null if the node has not reported it.
     """
 
     node_id: str
@@ -55,12 +57,13 @@ class VolumeCopyView(Struct, frozen=True, kw_only=True):
 
 
 class OngoingMoveView(Struct, frozen=True, kw_only=True):
-    """A planned move of a volume that is under way.
+    """A planned move of a volume that is in progress.
 
     Attributes:
-        reason: such as `move` or `drain`; `pool` if the data goes into the storage pool of its own node.
+        reason: the cause, such as `move` or `drain`. It is `pool` if the data is moving into the storage pool on the
+            same node.
         stage: `copying` while the apps run, then `stopping`.
-        message: the other operation that it waits for; empty if there is none.
+        message: another operation that the move is waiting for. Empty if there is none.
     """
 
     to: str
@@ -71,7 +74,7 @@ class OngoingMoveView(Struct, frozen=True, kw_only=True):
 
 
 class FailedMoveView(Struct, frozen=True, kw_only=True):
-    """The last move of a volume, which was abandoned. `to` is empty if no node was found."""
+    """A volume's last move, if it was abandoned. `to` is empty if no target node was found."""
 
     to: str
     reason: str
@@ -80,12 +83,12 @@ class FailedMoveView(Struct, frozen=True, kw_only=True):
 
 
 class PendingFailoverView(Struct, frozen=True, kw_only=True):
-    """A failover that has started, because the writer is lost.
+    """A volume failover that is in progress because the writer is lost.
 
     Attributes:
-        ordered: whether a user has requested this promotion.
-        to: the node that the user chose; null for the newest copy.
-        problem: why no copy is promoted; empty while the cluster works on it.
+        ordered: whether a user requested this promotion.
+        to: the node that the user chose, or null for the node with the newest replica.
+        problem: why no replica can be promoted. Empty while the failover is making progress.
     """
 
     since: str
@@ -95,14 +98,15 @@ class PendingFailoverView(Struct, frozen=True, kw_only=True):
 
 
 class LastFailoverView(Struct, frozen=True, kw_only=True):
-    """The last promotion of a copy.
+    """The last promotion of a volume replica to writer.
 
     Attributes:
-        data_at: up to which time the copy had the data.
+        data_at: the time up to which the replica had the data.
         lag_s: the seconds of writes that were lost if the former writer's machine died.
-        most_lost_s: the same if that machine was only partitioned, and continued to serve.
-        lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
-        kept_responses: whether all writes survived that routes with `durable_responses` had acknowledged.
+        most_lost_s: the seconds of writes that were lost if that machine was only partitioned, and continued to serve.
+        lossless_databases: the databases that lost no acknowledged commit. The loss estimates apply only to other
+            files.
+        kept_responses: whether all writes acknowledged by routes with `durable_responses` survived.
     """
 
     former_node_id: str
@@ -116,17 +120,18 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
 
 
 class ReplicationView(Struct, frozen=True, kw_only=True):
-    """The copies of a volume. Volumes that are mounted together have the same.
+    """The replication status of a volume. Volumes that are mounted together share the same status.
 
     Attributes:
-        wanted: how many nodes are to have the data, with the writer: the most that one of the volumes asks for.
-        ready: how many of them are `writing` or `ready`.
-        writer: the node whose containers use the volume; null until it has one.
-        copied_with: the other volumes that are copied at the same instant, and that move with this one.
-        max_loss: in seconds, the least that one of the volumes allows.
+        wanted: the desired number of nodes with the data, including the writer. The highest setting among the volumes
+            applies.
+        ready: how many of those nodes are `writing` or `ready`.
+        writer: the node whose containers use the volume. Null until the volume has a node.
+        copied_with: the other volumes that are replicated at the same instant as this one, and that move with it.
+        max_loss: the acceptable data loss in seconds. The lowest setting among the volumes applies.
         fenced: whether the writer's containers stop serving when their node is cut off.
-        auto_failover: whether a replica takes over automatically, as far as is known now.
-        manual_because: why none does.
+        auto_failover: whether a replica would take over automatically, as far as is currently known.
+        manual_because: why no replica would take over automatically.
     """
 
     wanted: int
@@ -147,9 +152,10 @@ class ReplicationView(Struct, frozen=True, kw_only=True):
 def make_replication(
     state: State, volume: Volume, users: Mapping[str, list[str]], read_rounds: ReadRounds, *, with_zones: bool
 ) -> ReplicationView | None:
-    """Return the copies of a volume; None if it has none, is to get none, and is not being moved.
+    """Return the replication status of a volume.
 
-    `users` has the ids of the tasks that mount each volume.
+    Returns None if the volume has no replicas, is not configured to get any, and is not being moved. `users` maps each
+    volume to the IDs of the tasks that mount it.
     """
     group = find_group(state, volume.name)
     if group is None and (volume.type != "local" or volume.snapshot):
@@ -166,7 +172,7 @@ def make_replication(
         ready=sum(copy.state in ("writing", "ready") for copy in copies),
         writer=group.writer,
         copies=copies,
-        # The first version let an app mount the volumes of other namespaces.
+        # The first version of Hivemind let an app mount the volumes of other namespaces.
         copied_with=[
             short(name)
             for name in group.volumes
@@ -184,7 +190,10 @@ def make_replication(
 
 
 def _make_uncopied(volume: Volume, policy: VolumePolicy) -> ReplicationView:
-    """The leader forms a group only when the volume has data."""
+    """Return the status of a volume that should be replicated but has no volume group yet.
+
+    The leader creates the group only once the volume has data.
+    """
     return ReplicationView(
         wanted=policy.copies,
         ready=0,
@@ -199,7 +208,7 @@ def _make_uncopied(volume: Volume, policy: VolumePolicy) -> ReplicationView:
 
 
 def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, with_zones: bool) -> list[VolumeCopyView]:
-    """Return the writer, and then the mirrors."""
+    """Return the views of a volume group's writer and mirrors, with the writer first."""
 
     def show_zone(node_id: str) -> str | None:
         node = state.nodes.get(node_id) if with_zones else None
@@ -222,7 +231,7 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
             elif is_damaged(state, group.keys, node_id):
                 word = "damaged"
             else:
-                # Without a writer, every copy ages, although it misses nothing more.
+                # Without a writer, every replica's data keeps aging even though it misses no new writes.
                 word = "late" if status.age_s > max_loss_s and not is_lost else "ready"
         copies.append(
             VolumeCopyView(
@@ -238,7 +247,10 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
 
 
 def _find_common_round(group: VolumeGroup, statuses: Mapping[str, MirrorStatus]) -> MirrorStatus | None:
-    """Return the oldest status of the group's volumes; None unless a mirror has all of them at one instant."""
+    """Return a mirror's status for the whole group, which is the oldest status among the group's volumes.
+
+    Returns None unless the mirror has all of the volumes from the same sync round.
+    """
     found = [statuses[key] for key in group.keys.values() if key in statuses]
     if len(found) < len(group.keys) or len({status.round for status in found}) > 1:
         return None
@@ -246,7 +258,7 @@ def _find_common_round(group: VolumeGroup, statuses: Mapping[str, MirrorStatus])
 
 
 def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: list[VolumeCopyView]) -> str:
-    """Return why no copy would take over by itself; "" if one would."""
+    """Return why no replica would be promoted automatically, or "" if one would."""
     states = {copy.state for copy in copies if copy.role == "copy"}
     if group.failover is not None and group.failover.problem:
         return group.failover.problem
@@ -268,7 +280,7 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
 
 
 def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:
-    """Return why none of the ready copies has all acknowledged commits and requests; "" if one has."""
+    """Return why no ready replica has all acknowledged commits and requests, or "" if one has them."""
     return min(
         (explain_missing_writes(state, group, copy.node_id) for copy in copies if copy.state == "ready"), default=""
     )

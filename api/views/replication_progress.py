@@ -1,4 +1,4 @@
-"""What a volume still waits for until it has the storage pool and the replicas of its policy."""
+"""The API view of a volume's progress towards the storage pool and replicas that its policy requires."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from consensus.store.state import State
 
 
 class ReplicationProgress(Struct, frozen=True):
-    """What a volume waits for until it is protected as its settings say.
+    """The step that a volume is waiting for before it is replicated as configured.
 
     Attributes:
-        stage: `moving` into the storage pool, `syncing` a replica, `preparing` for short steps before and after these,
-            `starting` its apps, or `blocked` if waiting does not help.
+        stage: `moving` into the storage pool, `syncing` a replica, `preparing` during the short steps before and after
+            those, `starting` its apps, or `blocked` if waiting will not help.
     """
 
     stage: Literal["preparing", "moving", "syncing", "starting", "blocked"]
@@ -39,7 +39,7 @@ class ReplicationProgress(Struct, frozen=True):
 
 
 def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> ReplicationProgress | None:
-    """Return None if nothing is left to do, or the volume has no data."""
+    """Return the volume's replication progress, or None if nothing is left to do or the volume has no data."""
     group, copy = find_group(state, volume.name), find_live_copy(state, volume.name, volume.node_id)
     together = [volume.name] if group is None else group.volumes
     policy = merge_policies(state, together)
@@ -60,7 +60,7 @@ def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> Replic
     if policy.copies > 1:
         if group is None or len(group.mirrors) < policy.copies - 1:
             return ReplicationProgress("preparing", "choosing a node for its replica")
-        # The stack's one alert about this may have another volume as its subject.
+        # Check the nodes directly: the stack has a single alert for this, whose subject may be another volume.
         away = [node_id for node_id in group.mirror_ids if is_away(state, node_id)]
         if len(group.mirrors) - len(away) < policy.copies - 1:
             return ReplicationProgress("blocked", f"node {away[0]}, which has its replica, is down")

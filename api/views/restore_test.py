@@ -1,4 +1,4 @@
-"""The restore tests of a stack."""
+"""API views of restore tests, which verify a stack's backups by restoring them in isolation."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class RestoreTestItem(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``data_verified`` if the data was read back, but the stack was not started or checked in isolation.
         message: the progress, or the reason for the result.
-        point: the recovery point of the last test that has ended, at `finished_at`.
+        point: the recovery point used by the last finished test, which ended at `finished_at`.
         last_passed_at: when a restored copy of the stack last started and passed all checks.
     """
 

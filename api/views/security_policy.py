@@ -1,4 +1,4 @@
-"""Security policies."""
+"""API views of security policies, which restrict the images that may run."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consensus.model.security_policy import SecurityPolicy, VulnerabilityExcepti
 
 
 class SecurityPolicyItem(Struct, frozen=True, kw_only=True):
-    """A security policy. `enforce`: whether it refuses images; otherwise it only warns."""
+    """A security policy for images. With `enforce`, it rejects images that violate it; otherwise it only warns."""
 
     id: str
     name: str

@@ -1,4 +1,4 @@
-"""Services: their names, and the endpoints behind them."""
+"""API views of services, with their DNS names and endpoints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from consensus.store.state import State
 
 
 class Endpoint(Struct, frozen=True):
-    """An address of a service: a port of a replica, or an address that a user gave it, which has no container.
+    """An endpoint of a service: either a replica's port, or a user-supplied address that has no container.
 
     Attributes:
         port: null for a replica without ports.
@@ -30,7 +30,7 @@ class Endpoint(Struct, frozen=True):
 
 
 class EndpointDetail(Struct, frozen=True):
-    """An address of a service with its node and health."""
+    """An endpoint of a service, with its node and health."""
 
     container_id: str | None
     ip_address: str | None
@@ -43,8 +43,8 @@ class ServiceHealthCheck(Struct, frozen=True, kw_only=True):
     """The health check of a service.
 
     Attributes:
-        path: for http and https.
-        command: runs in the container.
+        path: the URL path, for http and https checks.
+        command: the command to run in the container.
     """
 
     protocol: str
@@ -58,7 +58,7 @@ class ServiceHealthCheck(Struct, frozen=True, kw_only=True):
 
 
 class _Service(Struct, frozen=True, kw_only=True):
-    """The part of a service that both the list and the details have."""
+    """The service fields that the list view and the detail view share."""
 
     name: str
     namespace: str
@@ -79,7 +79,7 @@ class ServiceDetail(_Service, frozen=True, kw_only=True):
     """A service with its endpoints and settings.
 
     Attributes:
-        ports: those of the virtual address.
+        ports: the ports of the service's virtual IP address.
     """
 
     ports: list[ServicePort]
@@ -124,7 +124,7 @@ def _ports(state: State, service: Service, apps: list[str]) -> list[ServicePort]
 
 
 def service_item(state: State, service: Service) -> ServiceItem:
-    """A service whose endpoints are the replicas that currently receive traffic."""
+    """Return the list view of a service. Its endpoints include only replicas that currently receive traffic."""
     apps = _apps(state, service)
     return ServiceItem(
         name=short(service.name),
@@ -146,7 +146,7 @@ def service_item(state: State, service: Service) -> ServiceItem:
 
 
 def service_detail(state: State, service: Service) -> ServiceDetail:
-    """A service whose endpoints are all running replicas, each with its health."""
+    """Return the detail view of a service. Its endpoints include all running replicas, each with its health."""
     apps = _apps(state, service)
     checks = [check for app in apps if (check := state.apps[app].spec.serving_check) is not None]
     return ServiceDetail(

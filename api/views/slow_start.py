@@ -1,4 +1,4 @@
-"""How long a replica's closed port is awaited, and what a user can do meanwhile."""
+"""Describes how long the cluster will wait for a slow-starting replica to open its port, with advice."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from runtime.health.checkup import READY_WITHIN_S
 
 
 def describe_port_wait(state: State, task: Task) -> str:
-    """Return the continuation of the task's message, from its "; " on; "" unless the task's port is awaited.
+    """Return a suffix for the task's message that gives the deadline for opening its port.
 
-    The time is an estimate: the progress of other replicas postpones it, and an idle program fails sooner.
+    The suffix starts with "; ", and is empty unless the cluster is waiting for the port. The deadline is an estimate:
+    progress by other replicas postpones it, and an idle program fails sooner.
     """
     status, app = task.status, state.apps.get(task.app)
     finding = status.find(FindingKind.SLOW_START)
@@ -29,7 +30,7 @@ def describe_port_wait(state: State, task: Task) -> str:
         strategy = deployment.strategy
         since_s, at_s = deployment.step_at_s, status.started_at_s or task.created_at_s
         deadline_s = find_deadline_s(state, app, task.revision, strategy, tasks=[task], since_s=since_s, wall_s=at_s)
-        # The node's patience ends a rollout only if the program listens elsewhere.
+        # The node's readiness timeout fails a rollout only if the program listens on another port.
         until_s = min(until_s, deadline_s) if finding.listening else deadline_s
         outcome = f"the update {FAILURE_OUTCOMES[strategy.failure_action]}"
     logs = f"`hivemind logs {short(app.name)} -n {app.spec.namespace}`"

@@ -1,4 +1,7 @@
-"""Stacks, which are the apps with the same label ``hivemind.stack``, and the repository that they may follow."""
+"""API views of stacks. A stack is the set of apps with the same ``hivemind.stack`` label.
+
+A stack may also be deployed from a git repository.
+"""
 
 from __future__ import annotations
 
@@ -41,33 +44,32 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 LABEL = "hivemind.stack"
-"""Label of the apps of a stack; its value is the stack's name."""
+"""The label that marks a stack's apps. Its value is the stack's name."""
 FOLDER_LABEL = "hivemind.folder"
-"""Label of the volumes that began as copies of a project's files."""
+"""The label that marks volumes that were initialized from a Compose project's files."""
 
 
 class StackItem(Struct, frozen=True, kw_only=True):
-    """A stack. Its objects are in the namespace of its name.
+    """A stack. Its objects are in the namespace with the same name.
 
     Attributes:
-        status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not.
-            It is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the
-            responses of its domains fail or are slow.
-            A stack from a repository without apps is ``deploying``, ``failed`` or ``empty``, by its last run.
-            One that has only settings is ``empty``.
-            One that adopts a compose project is ``deploying`` or ``failed`` until it has apps.
-        running_apps: the number of apps that run or have ended well.
-        failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
-        source: the git repository that it follows; null if it follows none.
-        urls: the addresses of its routes, without redirects; at most ten.
-        message: why its domains fail; "" if they do not.
-        protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
-            ``copies_and_backups``; ``stateless`` if it has no data on nodes.
+        status: ``running`` if all apps are running or have completed successfully, and otherwise the status of the
+            first other app. It is ``scaled_down`` if all apps are stopped, ``partly_stopped`` if some are, and
+            ``degraded`` while responses on its domains fail or are slow. A git stack without apps is ``deploying``,
+            ``failed`` or ``empty``, depending on its last run. A stack that has only settings is ``empty``. A stack
+            that is adopting a Compose project is ``deploying`` or ``failed`` until it has apps.
+        running_apps: the number of apps that are running or have completed successfully.
+        failed_updates: the apps that the last deploy failed to update. They may still be running their old version.
+        source: the git repository that the stack is deployed from, or null.
+        urls: the URLs of up to ten of its routes, excluding redirects.
+        message: why requests to its domains fail. Empty if they do not.
+        protection: the protection against losing a machine that covers all of its data: ``none``, ``backups``,
+            ``copies`` (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
-        last_deploy: the newest deploy; null if the stack has none on record.
-        clone_of: the stack of which it is an isolated clone; null for other stacks.
+        last_deploy: the newest deploy, or null if none is recorded.
+        clone_of: if the stack is an isolated clone, the name of the original stack. Otherwise null.
         blocks_outbound: whether it is a clone whose containers cannot reach the internet, nodes or published ports.
-        summary: one status with one sentence, which combines the other fields and the history.
+        summary: an overall status and a one-sentence explanation, derived from the other fields and the history.
     """
 
     name: str
@@ -130,20 +132,24 @@ def list_stack_names(state: State) -> list[str]:
 
 
 def has_members(state: State, stack: str) -> bool:
-    """Return whether the stack has services, a repository or an adoption."""
+    """Return whether the stack has apps, jobs, a git repository, or an unfinished Compose project adoption."""
     return any(state.get_members(lookup, stack) for lookup in _MEMBERS)
 
 
 def has_only_settings(state: State, stack: str) -> bool:
-    """Return whether the stack has saved settings, and was never deployed. Those of a deleted stack do not count."""
+    """Return whether the stack has saved settings but was never deployed.
+
+    Settings left behind by a deleted stack do not count.
+    """
     return stack in state.stack_states and not has_members(state, stack) and bool(find_settings_version(state, stack))
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
-    """The apps of each stack, by name. A label counts only in the namespace that it names.
+    """Return the apps of each stack, keyed by stack name.
 
-    A stack that follows a repository exists without apps, too, such as before its first deploy. So does one
-    that has only jobs, one whose adoption of a compose project is in progress or has failed, or that has only settings.
+    A stack label counts only on apps in the namespace that it names. A stack can exist without apps: if it is deployed
+    from a git repository (for example, before its first deploy), if it has only jobs or only settings, or if its
+    adoption of a Compose project is in progress or has failed.
     """
 
     def find(name: str) -> list[App] | None:
@@ -154,15 +160,16 @@ def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
 
 
 def find_files_secret(state: State, stack: str) -> Secret | None:
-    """Return the secret with the files of the stack's last deploy; None if that came without them."""
+    """Return the secret that stores the files of the stack's last deploy, or None if that deploy had no files."""
     row = state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), stack, LABEL))
     return None if row is None or row.labels.get(LABEL) != stack else row
 
 
 def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float) -> list[Deployment]:
-    """Return the newest deployment of each app, unless it was for files older than those of `stored_at_s`.
+    """Return each app's newest deployment, omitting deployments of files older than `stored_at_s`.
 
-    A deploy that takes back a failed change starts no deployment, but it ends the failure.
+    The cutoff is needed because a deploy that reverts a failed change starts no deployment, but still clears the
+    failure.
     """
     by_key = {app.name: app for app in apps}
     started = (
@@ -174,11 +181,11 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     def is_current(deployment: Deployment) -> bool:
         has_failed = deployment.id == by_key[deployment.app].failed_rollout
         if deployment.status is DeploymentStatus.FAILED and not has_failed:
-            # It was dismissed, and the app has the new version: only its replicas tell whether that works.
+            # The failure was dismissed, and the app has the new version. Only its replicas show whether that works.
             return False
         if deployment.created_at_s >= stored_at_s or deployment.status in _UNDER_WAY:
             return True
-        # A deploy leaves a running deployment alone if it leads to what the new files want, too.
+        # A deploy does not interrupt a running deployment whose target also matches the new files.
         ended_later = deployment.completed_at_s is None or deployment.completed_at_s > stored_at_s
         return ended_later and has_failed
 
@@ -188,7 +195,10 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
 def _decide_status(
     state: State, apps: Sequence[App], jobs: Sequence[Job], statuses: Sequence[str], *, has_trouble: bool
 ) -> str:
-    """An app whose file asks for no replicas is as it should be. An app that a person has stopped is not."""
+    """Combine the statuses of a stack's apps and jobs into the stack's status.
+
+    An app with zero replicas in its Compose file is in its desired state. An app that a user has stopped is not.
+    """
     if unwell := [each for each in statuses if each not in WELL]:
         return unwell[0]
     is_paused = any(job.is_paused for job in jobs)
@@ -224,14 +234,14 @@ class StackView:
         checkpoint, clone = state.last_deploys.get(name) if self._members else None, state.clones.get(name)
         self._failure = None if checkpoint is None else checkpoint.failure
         self.name, self.apps = name, len(apps)
-        # The state does not have it: the route asks the nodes.
+        # This is not in the cluster state. The route handler gets it from the nodes.
         self.data_outside_volumes = None
         self.can_revert = checkpoint is not None and not checkpoint.is_spent
         self.clone_of = None if clone is None else clone.source
         self.blocks_outbound = clone is not None and not clone.outbound
 
     def make_item(self, only: Container[str] | None = None) -> StackItem:
-        """Return the stack as a list item. With `only`, the other fields are None, and must not be read."""
+        """Return the stack as a list item. If `only` is given, all other fields are None and must not be read."""
         values: dict[str, Any] = {
             name: getattr(self, name) if only is None or name in only else None for name in StackItem.__struct_fields__
         }
@@ -242,7 +252,7 @@ class StackView:
 
     @property
     def depends_on_time(self) -> bool:
-        """Whether the list item can change while the state does not, as the progress of an open deploy does."""
+        """Whether the list item can change without a state change, as it does while a deploy is in progress."""
         return bool(self._state.get_members(lookups.OPEN_DEPLOYS, self.name))
 
     @cached_property

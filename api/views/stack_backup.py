@@ -1,4 +1,4 @@
-"""The backup policy, the backups of stacks, and recovery points."""
+"""API views of the cluster's backup policy, the backups of stacks, and recovery points."""
 
 from __future__ import annotations
 
@@ -22,20 +22,23 @@ from consensus.store.state import State
 
 _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]
 _WEAKEST_FIRST: tuple[Consistency, ...] = ("dump", "live", "frozen", "snapshot", "stopped")
-"""Files that are copied live after a dump have the guarantee of that method."""
+"""Backup consistency methods, from the weakest guarantee to the strongest.
+
+`dump` is the weakest, because files that are copied live after a dump get only that method's guarantee.
+"""
 
 
 class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     """The cluster's backup policy, without its secrets.
 
     Attributes:
-        append_only: whether the credentials cannot delete, so that `hivemind backup prune` must run elsewhere.
-        verify_budget_bytes: how much scheduled restore tests may download in a month; 0 for no limit.
-        verify_monthly_bytes: an estimate of how much they download.
-        verify_cycle_days: how long they take to read all data once; 0 if none is scheduled.
+        append_only: whether the credentials lack delete permission, so that `hivemind backup prune` must run elsewhere.
+        verify_budget_bytes: how much scheduled restore tests may download per month, or 0 for no limit.
+        verify_monthly_bytes: an estimate of how much the tests download per month.
+        verify_cycle_days: how long the tests take to read all data once, or 0 if no test is scheduled.
         state_stored_at: when the cluster state was last uploaded.
-        state_pending: whether an upload of the state that a user has requested is still to come.
-        state_error: why the last upload failed; null if it succeeded.
+        state_pending: whether a user-requested upload of the cluster state is still pending.
+        state_error: why the last upload failed, or null if it succeeded.
     """
 
     location: str
@@ -57,7 +60,7 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
 
 
 class UnprotectedData(Struct, frozen=True):
-    """A volume, host path or image without a backup. `pending`: whether the next backup will have it."""
+    """A volume, host path or image that has no backup. `pending` says whether the next backup will include it."""
 
     name: str
     reason: str
@@ -65,9 +68,10 @@ class UnprotectedData(Struct, frozen=True):
 
 
 class StackBackupResult(Struct, frozen=True, kw_only=True):
-    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning.
+    """A finished backup of a stack.
 
-    `uncovered` is what the stack needs and the recovery point lacks.
+    `point` is the recovery point, or null if nothing was stored. `message` is the backup's error or warning.
+    `uncovered` lists data that the stack needs but the recovery point lacks.
     """
 
     number: int
@@ -83,12 +87,14 @@ class StackBackupResult(Struct, frozen=True, kw_only=True):
 
 
 class RepositoryCheck(Struct, frozen=True, kw_only=True):
-    """The recorded result of looking for the objects of recovery points. Only a restore test reads their file data.
+    """The result of checking that the backup repository still contains the objects of recovery points.
+
+    The check does not read file data. Only a restore test does.
 
     Attributes:
-        status: ``unchecked`` if there is no result, or if the last attempt has failed.
-        checked_at: when the last check was completed.
-        problems: what is damaged or has no manifest, and why there is no current result.
+        status: ``unchecked`` if there is no result, or if the last attempt failed.
+        checked_at: when the last check finished.
+        problems: the data that is damaged or has no manifest, and the reason if there is no current result.
     """
 
     status: CheckStatus = "unchecked"
@@ -97,17 +103,18 @@ class RepositoryCheck(Struct, frozen=True, kw_only=True):
 
 
 class StackBackupItem(Struct, frozen=True, kw_only=True):
-    """The backups of a stack, or of the apps, jobs and volumes of another namespace.
+    """The backup status of a stack, or of the apps, jobs and volumes in a namespace that is not a stack.
 
     Attributes:
-        status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
-        message: what a backup waits for, or the error or warning of the last one.
+        status: ``unprotected`` without a backup policy, ``waiting`` before the first backup, and ``off`` without a
+            schedule.
+        message: what a backup is waiting for, or the error or warning of the last backup.
         last_success_at: when the last successful backup started.
         last_good_point: the recovery point of that backup.
-        consistency: the weakest method of that backup; null without volumes.
-        uncovered: what the stack needs and `last_good_point` lacks.
+        consistency: the weakest consistency method that the backup used. Null if it has no volumes.
+        uncovered: data that the stack needs but `last_good_point` lacks.
         done_bytes: how much of `total_bytes` the running backup has read.
-        check: of all recovery points that this cluster has made of the stack.
+        check: the repository check of all recovery points that this cluster has made of the stack.
         orphaned_points: the IDs of the recovery points that have data but no manifest.
     """
 
@@ -131,7 +138,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
 
 
 class PointVolume(Struct, frozen=True):
-    """A volume in a recovery point, or with `host_path` a host path."""
+    """A volume in a recovery point, or a host path if `host_path` is set."""
 
     name: str
     consistency: Consistency
@@ -141,15 +148,16 @@ class PointVolume(Struct, frozen=True):
 
 
 class RecoveryPointItem(Struct, frozen=True, kw_only=True):
-    """A recovery point in the repository.
+    """A recovery point: one backup of a stack in the backup repository.
 
     Attributes:
-        cluster_id: of the cluster that wrote it. A restored cluster has a new id.
-        complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
+        cluster_id: the ID of the cluster that wrote it. A restored cluster has a new ID.
+        complete: false if it lacks an image, or if a database's files were copied while in use. An incomplete point is
+            never restored by default.
         bytes: the size of its data.
-        added_bytes: what it has added to the repository.
-        pinned: whether it is kept until it is unpinned.
-        check: whether the repository still has its objects, which `complete` does not say.
+        added_bytes: how much it added to the size of the repository.
+        pinned: whether it is retained until it is unpinned.
+        check: whether the repository still has its objects. This is independent of `complete`.
     """
 
     id: str

@@ -1,4 +1,4 @@
-"""The deploys of a stack: who deployed what and when, the progress, and the result."""
+"""API views of stack deploys, with their author, changes, progress and result."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ _MOST_NAMED = 3
 
 
 class StackDeploySummary(Struct, frozen=True, kw_only=True):
-    """A deploy of a stack.
+    """The status of a stack deploy.
 
     Attributes:
-        number: counts the deploys of the stack, from 1.
-        message: what it waits for, or why it failed and what to do.
+        number: the deploy's sequence number within the stack, starting at 1.
+        message: what the deploy is waiting for, or why it failed and what to do.
     """
 
     number: int
@@ -45,12 +45,13 @@ class StackDeploySummary(Struct, frozen=True, kw_only=True):
 
 
 class StackDeploySource(Struct, frozen=True, kw_only=True):
-    """Where the version of a deploy comes from.
+    """The origin of the version that a deploy applies.
 
     Attributes:
-        run_id: the run of the stack's pipeline that submitted it.
-        rollback_to: the deploy that a rollback restores; null if it undoes the one before.
-        settings: the settings that it changes, such as ``variable DEBUG``. It then deploys the code that runs.
+        run_id: the run of the stack's pipeline that submitted the deploy.
+        rollback_to: for a rollback, the number of the deploy that it restores. Null if it undoes the previous deploy.
+        settings: the settings that the deploy changes, such as ``variable DEBUG``. Such a deploy reuses the running
+            code.
     """
 
     kind: SourceKind
@@ -62,10 +63,10 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployChange(Struct, frozen=True, kw_only=True):
-    """What a deploy does with an object: create, update, start, restart, delete or none.
+    """A deploy's change to one object: create, update, start, restart, delete or none.
 
     Attributes:
-        deferred: whether all or part of it waits until the services are healthy.
+        deferred: whether all or part of the change waits until the services are healthy.
         fields: the names of the changed fields of an app or job.
     """
 
@@ -83,8 +84,8 @@ class StackDeployItem(StackDeploySummary, frozen=True, kw_only=True):
 
     Attributes:
         atomic: whether the cluster rolls it back if it fails.
-        current: whether it is the newest one that succeeded and that no restore has replaced.
-        warnings: what a rollback could not undo, and the manual changes that were left alone.
+        current: whether it is the newest successful deploy, and no restore has replaced it.
+        warnings: the changes that a rollback could not undo, and the manual changes that were preserved.
     """
 
     is_final: bool
@@ -100,7 +101,10 @@ class StackDeployItem(StackDeploySummary, frozen=True, kw_only=True):
 
 
 class StackDeployService(Struct, frozen=True, kw_only=True):
-    """An app or job that an open deploy waits for. `ready` of its `wanted` replicas serve or have completed."""
+    """An app or job that a deploy in progress is waiting for.
+
+    `ready` of its `wanted` replicas are serving or have completed.
+    """
 
     kind: str
     name: str
@@ -115,7 +119,7 @@ class StackDeployFailure(Struct, frozen=True, kw_only=True):
     """An app or job that made a deploy or its rollback fail.
 
     Attributes:
-        advice: the command that probably fixes it, if its logs show that it lacks a database.
+        advice: a command that will probably fix the failure, if the logs show that a database is missing.
     """
 
     name: str
@@ -126,7 +130,10 @@ class StackDeployFailure(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployAdoption(Struct, frozen=True, kw_only=True):
-    """The takeover of a compose project on `node_id`. `copied_bytes` of about `total_bytes` are copied."""
+    """The progress of adopting a running Compose project on `node_id`.
+
+    `copied_bytes` of about `total_bytes` have been copied.
+    """
 
     node_id: str
     stage: AdoptionStage
@@ -135,7 +142,7 @@ class StackDeployAdoption(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployMigration(Struct, frozen=True, kw_only=True):
-    """A migration of a deploy. Its status is `unknown` if it was stopped before its end, or its node is lost."""
+    """A migration run by a deploy. Its status is `unknown` if it was stopped early, or its node is lost."""
 
     name: str
     status: MigrationStatus

@@ -1,4 +1,4 @@
-"""The entries in the history of a stack, and their logs."""
+"""API views of a stack's history entries (deploys, builds, rollbacks and restores), and their log lines."""
 
 from __future__ import annotations
 
@@ -52,19 +52,23 @@ _KINDS: dict[RestoreKind, EntryKind] = {"cluster": "recovery", "clone": "clone",
 
 
 class StackHistoryEntry(Struct, frozen=True, kw_only=True):
-    """A deploy, build, rollback or restore of a stack.
+    """A deploy, build, rollback or restore in a stack's history.
 
     Attributes:
-        number: a deploy's own number, such as ``7``. Other entries follow it as ``7.1`` and ``7.2``. It is null for a
-            build in progress, which becomes a deploy if it succeeds.
-        id: the number, or else the ID of the run. Both select the entry in paths.
-        kind: a `build` has not submitted a deploy. `recovery` is the restore of the whole cluster.
-        title: where the version comes from, such as a commit or a recovery point; or the settings that it changes.
-        message: what it waits for, or why it failed and what to do.
-        current: whether it has installed the version that the stack has now.
-        can_roll_back: whether the stack can be rolled back to it, by `POST /stacks/NAME/deploys/NUMBER/redeploy`.
+        number: for a deploy, its number, such as ``7``. The entries that follow it are numbered ``7.1``, ``7.2`` and so
+            on. Null for a build in progress, which becomes a deploy if it succeeds.
+        id: the number, or the ID of the pipeline run if there is no number. Either one identifies the entry in request
+            paths.
+        kind: `build` is a pipeline run that has not submitted a deploy. `recovery` is a restore of the whole cluster.
+        title: the origin of the version, such as a commit or a recovery point, or else the settings that the entry
+            changes.
+        message: what the entry is waiting for, or why it failed and what to do.
+        current: whether this entry installed the stack's current version.
+        can_roll_back: whether the stack can be rolled back to this entry, with `POST
+            /stacks/NAME/deploys/NUMBER/redeploy`.
         author: null if the cluster started it.
-        deploy, restore, run_id: select its details at the routes for deploys, restores and pipeline runs.
+        deploy, restore, run_id: the identifiers for getting details from the routes for deploys, restores and pipeline
+            runs.
     """
 
     id: str
@@ -96,7 +100,7 @@ def describe_entry(state: State, entry: Entry, now_s: float, watch_s: float) -> 
 
 
 def describe_version(state: State, stack: str, source: DeploySource) -> str:
-    """Return a text such as ``commit 0a1b2c3d4e Fix the login``."""
+    """Describe the origin of a deployed version, such as ``commit 0a1b2c3d4e Fix the login``."""
     if source.commit:
         pipeline = find_stack_pipeline(state, stack)
         commit = None if pipeline is None else find_commit(state, pipeline, source.commit)
@@ -115,7 +119,7 @@ def _describe_deploy(
     elif source.kind == "rollback":
         target = f"to deploy {source.restores}" if source.restores else "to the previous version"
         title = f"{target}, {title}" if source.commit else target
-    # A chart's hooks run after its deploy.
+    # A Helm chart's hooks run after its deploy, so the run can still fail after that.
     of_run = run.message if run is not None and run.status is PipelineRunStatus.FAILED else ""
     is_current = item.current and not (current is not None and current.restore)
     has_worked = row.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.SUPERSEDED)
@@ -185,7 +189,10 @@ def _describe_build(state: State, run: PipelineRun, number: str | None) -> Stack
 
 
 def list_opening_lines(entry: Entry, item: StackHistoryEntry) -> Iterator[str]:
-    """Yield the start of the log of an entry that has no log of a run. Lines are ``step: text``."""
+    """Yield the opening log lines for a history entry that has no pipeline run log.
+
+    Each line has the form ``step: text``.
+    """
     yield f"{item.kind}: {item.title}, started at {item.created_at}{f' by {item.author}' if item.author else ''}"
     if isinstance(entry.row, StackDeploy):
         yield from _list_changes(item.kind, entry.row.changes)
@@ -194,7 +201,10 @@ def list_opening_lines(entry: Entry, item: StackHistoryEntry) -> Iterator[str]:
 
 
 def list_closing_lines(entry: Entry, item: StackHistoryEntry, *, has_run_log: bool) -> Iterator[str]:
-    """Yield the end of the log of an entry that has ended. A run's own log has the output of failed containers."""
+    """Yield the closing log lines for a finished history entry.
+
+    With `has_run_log`, the output of failed containers is omitted, because the pipeline run's log already has it.
+    """
     row = entry.row
     for failure in () if isinstance(row, PipelineRun) or has_run_log else row.failures:
         yield f"{failure.name}: {failure.message}"

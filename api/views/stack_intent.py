@@ -1,4 +1,7 @@
-"""How a stack differs from what its users have asked for, and the commands that fix that."""
+"""API views of a stack's drift from its desired state, with the commands that fix it.
+
+Drift consists of requested changes that are not applied yet, and of manual changes to services.
+"""
 
 from __future__ import annotations
 
@@ -25,17 +28,17 @@ from consensus.store.state import State
 
 
 class StackUnapplied(Struct, frozen=True, kw_only=True):
-    """Something that a user has asked for, and that the stack's services lack.
+    """A change that a user has requested, but that is not applied to the stack's services.
 
     Attributes:
-        kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
-            `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
-            whose update has failed. `setting` is another saved setting that no deploy has applied. `service` is a
-            worker or cron job that does not run, because the service that it extends is gone. `volume` is one that a
-            setting mounts in a service that is gone, as after a rename.
-        service: empty if it concerns the whole stack.
-        name: the commit's hash, the domain, the variable, the volume, or the fields of the update; empty if it is
-            unknown. Names of variables need the permission to read them.
+        kind: `commit` if the newest commit is not deployed. `domain` for a saved domain that nothing serves. `variable`
+            for a stack variable that takes effect with the next deploy of the files. `update` for a service whose
+            update has failed. `setting` for any other saved setting that no deploy has applied. `service` for a worker
+            or cron job that does not run because the service that it extends is gone. `volume` for a volume that a
+            setting mounts in a service that is gone, for example after a rename.
+        service: the affected service. Empty if the change concerns the whole stack.
+        name: the commit hash, the domain, the variable, the volume, or the fields of the update. Empty if unknown.
+            Variable names are shown only to users with permission to read them.
         message: the cause, and the command that fixes it.
     """
 
@@ -46,10 +49,10 @@ class StackUnapplied(Struct, frozen=True, kw_only=True):
 
 
 class StackManualChange(Struct, frozen=True, kw_only=True):
-    """A service that differs from the stack's files and settings. The next deploy of the files reverts that.
+    """A service that differs from the stack's files and settings. The next deploy of the files reverts the change.
 
     Attributes:
-        fields: such as ``image`` or ``env.DEBUG``; ``deleted`` if the service is gone.
+        fields: the fields that differ, such as ``image`` or ``env.DEBUG``, or ``deleted`` if the service is gone.
     """
 
     service: str
@@ -57,7 +60,10 @@ class StackManualChange(Struct, frozen=True, kw_only=True):
 
 
 def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> list[StackUnapplied]:
-    """Return what the stack lacks, the most important first. Without `shows_variables`, their names are left out."""
+    """Return the stack's unapplied changes, most important first.
+
+    Variable names are omitted unless `shows_variables` is true.
+    """
     pipeline, rendering = find_stack_pipeline(state, stack), find_rendering(state, stack)
     found = [] if pipeline is None else list(_describe_commit(state, pipeline))
     found += (
@@ -85,7 +91,10 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
 
 
 def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) -> list[StackManualChange]:
-    """Return the manual changes by service. Without `shows_variables`, all variables are the one field ``env``."""
+    """Return the stack's manual changes, by service.
+
+    Unless `shows_variables` is true, all variables are reported as the single field ``env``.
+    """
     changes = map_manual_changes(state, stack)
     for service, fields in map_edited_contents(state, stack).items():
         changes[service] = sorted({*changes.get(service, ()), *fields})
@@ -96,7 +105,7 @@ def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) 
 
 
 def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplied]:
-    """Yield the newest commit if it does not run, and no run is about to deploy it."""
+    """Yield the newest commit if it is not deployed, and no pipeline run is about to deploy it."""
     runs, run, running = list_newest_runs(state, pipeline), find_wanted_run(state, pipeline), pipeline.running_commit
     if not runs or not all(each.status.ended for each in runs):
         return
@@ -118,9 +127,10 @@ def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplie
 
 
 def _find_read_at_s(state: State, pipeline: Pipeline) -> float:
-    """Return when the named secrets were read for the running version; infinity if none runs.
+    """Return when the running version read the secrets that its variables name, or infinity if nothing runs.
 
-    A change of settings brings them only to a source that refers to them. A rollback has the values of its target.
+    A settings-only deploy rereads them only if the stack's source still refers to them. A rollback uses the values of
+    its target deploy.
     """
     stack, deployed = pipeline.namespace, pipeline.deployed
     if (current := find_current_deploy(state, stack)) is None or deployed is None:

@@ -1,4 +1,7 @@
-"""Describes the data that a stack's service has outside its volumes, and the commands that keep it. Pure."""
+"""Describes data that a stack's service has written outside its volumes, and how to preserve it.
+
+Such data is in the container's writable layer, and is lost when the container is replaced.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +26,11 @@ _MAX_NAME_LENGTH = 40
 
 
 class StackLayerData(Struct, frozen=True, kw_only=True):
-    """Databases and upload folders that are deleted with a service's container, because no volume has them.
+    """Databases and upload folders that are not on a volume, and would be deleted with a service's container.
 
     Attributes:
-        paths: in the container.
-        message: the warning, with the commands that keep the data.
+        paths: their paths in the container.
+        message: the warning, with the commands that preserve the data.
     """
 
     service: str
@@ -47,17 +50,20 @@ def name_data(found: Sequence[LayerData]) -> str:
 
 
 def find_new_path(database: LayerData) -> str:
-    """Return where a database belongs that shares its folder with code."""
+    """Return a new path, in its own subfolder, for a database file that shares a folder with the app's code."""
     folder, name = posixpath.split(database.path)
     return posixpath.join(folder, _DATABASE_FOLDER, name)
 
 
 def advise(state: State, app: App, found: Sequence[LayerData]) -> str:
-    """Return the steps that keep the data. One `set` has all volumes, because it replaces the container."""
+    """Return the steps that move the data onto volumes.
+
+    All volumes are added in a single `set` command, because that command replaces the container.
+    """
     target, mounted = f"{short(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
     among_code = [each for each in found if not each.folder]
     moves = {each.path: posixpath.dirname(find_new_path(each)) for each in among_code}
-    # A copy into a folder that has its volume already could overwrite the rescued database.
+    # Copying into a folder that already has a volume could overwrite the database that was saved there.
     moves = {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
     folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
     folders = [each for each in folders if not any(is_within(each, other) for other in folders if other != each)]
@@ -79,7 +85,10 @@ def advise(state: State, app: App, found: Sequence[LayerData]) -> str:
 
 
 def _name_volumes(state: State, stack: str, folders: Sequence[str]) -> Iterator[str]:
-    """Yield ``NAME:PATH`` for each folder, with a name that is free: only a new volume gets the files."""
+    """Yield ``NAME:PATH`` for each folder, with an unused volume name.
+
+    The name must be unused because existing files are copied only into a new volume.
+    """
     taken: set[str] = set()
     for folder in folders:
         stem = re.sub(r"[^a-z0-9]+", "-", posixpath.basename(folder).lower())[:_MAX_NAME_LENGTH].strip("-") or "data"

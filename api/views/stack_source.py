@@ -1,4 +1,4 @@
-"""The git repository that a stack follows."""
+"""API structs for a stack's source: the git repository from which the stack is deployed."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from consensus.store.state import State
 
 
 class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The repository to read. The fields mean the same as for a stack's source.
+    """The request to inspect a git repository. The fields have the same meaning as in a stack's source.
 
     Attributes:
-        branch: by default, the repository's default branch.
-        build: changes to the stack's build settings, to see their effect.
+        branch: defaults to the repository's default branch.
+        build: changes to the stack's build settings, to preview their effect.
     """
 
     repository_url: Annotated[str, Meta(min_length=1, max_length=2048)]
@@ -39,7 +39,7 @@ class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown
     build: BuildChange = BuildChange()
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        """Yield a (field, message) pair for each validation error that the field types cannot catch."""
         spec = PipelineSpec(
             repository_url=self.repository_url,
             repository_secret=self.repository_secret,
@@ -51,31 +51,34 @@ class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown
 
 
 class StackSourceBody(PipelineSpec, frozen=True, kw_only=True):
-    """The repository that a stack is to follow: the settings of its pipeline.
+    """The request to deploy a stack from a git repository. These are the settings of the stack's pipeline.
 
     Attributes:
-        repository_url: of a git repository, such as ``https://github.com/user/repo``.
-        branch: by default `main`, or the repository's default branch if it has no `main`.
-        repository_secret: the name of a secret in the stack's namespace with the login for the repository.
-        poll_interval: how often to look for a new commit or tag, such as ``1m``; by default every 5 minutes if the
-            stack has a webhook, and else never.
-        trigger_config: what begins a run; by default all pushes to the branch that change the stack's folder.
-        steps: commands in containers, such as tests, which must succeed before the deploy.
-        status_config: the git server shows the result beside each commit; by default it does not.
-        stack_config: the folder, the files and their variables; by default the usual files in the repository's root.
+        repository_url: the URL of a git repository, such as ``https://github.com/user/repo``.
+        branch: defaults to `main`, or to the repository's default branch if it has no `main`.
+        repository_secret: the name of a secret in the stack's namespace that has the repository's credentials.
+        poll_interval: how often to poll for a new commit or tag, such as ``1m``. The default is every 5 minutes if the
+            stack has a webhook, and otherwise never.
+        trigger_config: the events that start a run. By default, every push to the branch that changes the stack's
+            folder does.
+        steps: commands to run in containers, such as tests, which must succeed before the deploy.
+        status_config: reports the result of each commit to the git server. By default, no status is reported.
+        stack_config: the folder, the files and their variables. Defaults to the conventional files in the repository's
+            root.
     """
 
     stack_config: PipelineStack = PipelineStack()
 
 
 class StackRun(Struct, frozen=True, kw_only=True):
-    """A run of a stack's pipeline, in short.
+    """A summary of a run of a stack's pipeline.
 
     Attributes:
         status: pending, running, success, failed or canceled.
         commit_hash: null until the repository has been read.
-        message: why the run failed, or what it waits for.
-        deployed_by: the deploy that has made its commit run after the run had failed, such as a change of settings.
+        message: why the run failed, or what it is waiting for.
+        deployed_by: if the run failed, the number of a later deploy that got its commit running, such as a settings
+            change.
     """
 
     id: str
@@ -87,19 +90,25 @@ class StackRun(Struct, frozen=True, kw_only=True):
 
 
 class StackSource(Struct, frozen=True, kw_only=True):
-    """The repository that a stack follows. The pipeline of the stack's name has all settings, and the runs.
+    """The git repository from which a stack is deployed.
+
+    The full settings and the runs are in the pipeline with the same name as the stack.
 
     Attributes:
-        path: the folder in the repository; empty for its root.
-        owner: the user whose permissions the deploys have; null if that user was deleted.
-        commit_hash, commit_message, deployed_at: of the version that runs; null if it is not known to be from git.
-        rolled_back: whether a rollback or restore has returned to that commit, which then stays until the next push.
-        drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
+        path: the folder in the repository. Empty for its root.
+        owner: the user with whose permissions the deploys run. Null if that user was deleted.
+        commit_hash, commit_message, deployed_at: describe the running version. Null if that version is not known to
+            come from git.
+        rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
+            push.
+        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
+            run.
         drift: the objects that differ.
-        last_run: the newest run; null before the first one.
-        seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
-        poll_error: why the latest polls have failed; null if they have not.
-        ignored_file: what the last run has found for another build method than the stack's; null if nothing.
+        last_run: the newest run. Null before the first run.
+        seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
+        poll_error: why the latest polls failed, or null if they succeeded.
+        ignored_file: a file that the last run found but ignored, because it belongs to a different build method than
+            the stack's. Null if there is none.
     """
 
     repository_url: str
@@ -134,7 +143,7 @@ def _describe_run(state: State, run: PipelineRun) -> StackRun:
 
 
 def describe_source(state: State, stack: str) -> StackSource | None:
-    """Return None if the stack follows no repository."""
+    """Return the view of the stack's git source, or None if the stack is not deployed from git."""
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or pipeline.spec.stack_config is None:
         return None
@@ -142,7 +151,7 @@ def describe_source(state: State, stack: str) -> StackSource | None:
     drift = None
     if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
         drift = list_drift(state, stack, deployed.objects)
-    # A rollback reads a commit, but does not look at the branch.
+    # A rollback reads a specific commit, so it does not count as checking the branch.
     by_run = pipeline.deployed
     seen_at_s = max(pipeline.seen_at_s, 0.0 if by_run is None or by_run.is_rollback else by_run.at_s)
     return StackSource(

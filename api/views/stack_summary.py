@@ -1,4 +1,4 @@
-"""The one status of a stack, and the sentence that explains it."""
+"""Computes a stack's overall status, with a one-sentence explanation."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consensus.store.state import State
 
 Tone = Literal["good", "busy", "warning", "bad", "quiet"]
 WELL = ("running", "completed", "scaled_down")
-"""The statuses of apps that are as they should be."""
+"""The app statuses that indicate no problem."""
 _STOPPED = {"scaled_down": "all services are stopped", "partly_stopped": "some services are stopped"}
 _RESERVATIONS = {
     "deploy_failed": ", but an update has failed",
@@ -59,7 +59,7 @@ class StackSummary(Struct, frozen=True, kw_only=True):
 
 
 class Observed(Struct, frozen=True, kw_only=True):
-    """The fields of a stack's view that its summary combines with its history."""
+    """The fields of a stack's view that are needed, together with its history, to compute its summary."""
 
     name: str
     status: str
@@ -130,7 +130,7 @@ def _make_sentence(text: str) -> str:
 
 
 def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:
-    """Return the entry of the newest run if that has failed, unless a user has since chosen an earlier commit."""
+    """Return the history entry of the newest pipeline run if it failed, unless a user has since rolled back."""
     run = None if stack.source is None or stack.source.rolled_back else stack.source.last_run
     if run is None or run.status != "failed" or run.deployed_by:
         return None
@@ -138,8 +138,8 @@ def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:
 
 
 def _add_unapplied(summary: StackSummary, stack: Observed) -> StackSummary:
-    """Return the summary with the first thing that the stack lacks. Then it is not simply running."""
-    # That status already says which commit runs, and how to deploy the newest.
+    """Add the stack's first unapplied change to the summary. A `running` status then becomes `unapplied`."""
+    # The `rolled_back` summary already says which commit runs, and how to deploy the newest.
     lacking = [each for each in stack.unapplied if (each.kind, summary.status) != ("commit", "rolled_back")]
     if not lacking:
         return summary
@@ -171,7 +171,10 @@ def _summarise_settled(state: State, stack: Observed, failed: StackHistoryEntry 
 
 
 def _find_active(entries: Sequence[Entry]) -> Entry | None:
-    """A restore takes precedence over a deploy, and that over the builds that wait for it."""
+    """Return the history entry that is in progress, if any.
+
+    A restore takes precedence over a deploy, and a deploy over the builds that wait for it.
+    """
     active = (each for each in entries if each.position is None or not getattr(each.row.status, "is_final", True))
     return min(active, key=lambda each: (not isinstance(each.row, Restore), each.position is None), default=None)
 

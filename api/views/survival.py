@@ -1,4 +1,4 @@
-"""What stops if a machine dies: for the cluster, for domains, and for each app and volume on it."""
+"""Failure impact analysis: what happens to the cluster, domains, apps and volumes if a machine fails."""
 
 from __future__ import annotations
 
@@ -26,21 +26,22 @@ from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
 
 Outcome = Literal["lost", "waits", "unknown", "moves", "survives"]
-"""From the worst to the best."""
+"""The possible impacts of a machine failure, from worst to best."""
 _ORDER: Sequence[Outcome] = ("lost", "waits", "unknown", "moves", "survives")
 _ADD_NODES = "run at least three nodes; `hivemind node add` adds one"
 
 
 class Fate(Struct, frozen=True, kw_only=True):
-    """What happens to one object if one machine fails permanently.
+    """The impact on one object if one machine fails permanently.
 
     Attributes:
-        name: bare; "" for the cluster and for the domains.
-        outcome: it ``survives`` without downtime; ``moves`` to another node automatically; ``waits`` for the machine or
-            a person; is ``lost``, at least since its last backup; or the cluster cannot tell, which is ``unknown``.
-        remedy: the one change that closes the gap; "" if there is none.
-        backed_up_at: when the last successful backup of a volume started.
-        verified_at: when a backup of it was last read back and found intact.
+        name: the object's name without its namespace. Empty for the cluster and for the domains.
+        outcome: ``survives`` if there is no downtime. ``moves`` if it fails over to another node automatically.
+            ``waits`` if it is unavailable until the machine returns or a user intervenes. ``lost`` if its data is lost,
+            at least since its last backup. ``unknown`` if the cluster cannot tell.
+        remedy: the change that would remove this risk. Empty if there is none.
+        backed_up_at: for a volume, when its last successful backup started.
+        verified_at: for a volume, when a backup was last read back and found intact.
     """
 
     node_id: str
@@ -55,7 +56,10 @@ class Fate(Struct, frozen=True, kw_only=True):
 
 
 class Survival(Struct, frozen=True, kw_only=True):
-    """What stops if a machine dies, the worst first. `outcome` is the worst one, and ``survives`` if there is none."""
+    """A failure impact report: the impact of a machine failure on each object, worst first.
+
+    `outcome` is the worst impact, or ``survives`` if nothing is affected.
+    """
 
     outcome: Outcome
     fates: list[Fate]
@@ -67,7 +71,7 @@ def sum_up(fates: Sequence[Fate]) -> Survival:
 
 
 def list_holders(state: State, apps: Sequence[App]) -> set[str]:
-    """Return the nodes with replicas or data of the apps."""
+    """Return the nodes that hold replicas or data of the apps."""
     of_tasks = {task.node_id for app in apps for task in state.list_app_tasks(app.name) if _is_replica(task)}
     of_volumes = {volume.node_id for app in apps for volume in list_app_volumes(state, app)}
     return {node_id for node_id in of_tasks | of_volumes if node_id is not None and node_id in state.nodes}
@@ -78,12 +82,12 @@ def _is_replica(task: Task) -> bool:
 
 
 class MachineLoss:
-    """Judges the loss of the node `node_id`.
+    """Evaluates the impact of permanently losing the node `node_id`.
 
     Args:
-        voters: the ids of the voting nodes.
-        homeless: why replicas would find no other node, by app.
-        find_copies: returns the copies of a volume, if it has any.
+        voters: the IDs of the Raft voters.
+        homeless: for each app whose replicas would fit on no other node, the reason.
+        find_copies: returns the replication status of a volume, or None if it is not replicated.
     """
 
     def __init__(
@@ -103,7 +107,10 @@ class MachineLoss:
         self.keeps_quorum = 2 * len(self._others.intersection(voters)) > len(voters)
 
     def list_fates(self, apps: Sequence[App], volumes: Sequence[Volume] = ()) -> Iterator[Fate]:
-        """Yield the fates of the apps' replicas and data on the node, and of further `volumes` there."""
+        """Yield the impact on the quorum, and on the node's replicas and volumes of `apps`.
+
+        `volumes` lists additional volumes to evaluate.
+        """
         if not self.keeps_quorum:
             message = "the cluster has no leader without it, so nothing is moved, deployed or renewed"
             yield Fate(node_id=self._node_id, kind="cluster", outcome="waits", message=message, remedy=_ADD_NODES)
@@ -114,7 +121,10 @@ class MachineLoss:
         yield from filter(None, map(self._judge_app, apps))
 
     def judge_domains(self) -> Fate:
-        """The cluster does not know to which nodes the DNS records lead."""
+        """Return the impact on domains.
+
+        It may be `unknown`, because the cluster does not know which nodes the DNS records point to.
+        """
         outcome: Outcome = "unknown"
         message = "the other nodes serve all domains, but only for visitors whose DNS points to them"
         remedy = "give each domain a record for each node, or one for a floating address: `hivemind help domains`"
@@ -153,7 +163,7 @@ class MachineLoss:
         )
 
     def _judge_move(self, app: App, task: Task) -> tuple[Outcome, str, str]:
-        """Return the outcome, the message and the remedy for a replica that has no other beside it."""
+        """Return the outcome, message and remedy for a replica, assuming that it is the app's only one."""
         state, argument = self._state, in_command(app.name, app.spec.namespace)
         anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}
         mounted = (state.volumes.get(mount.name) for mount in state.resolve_spec(task).all_volumes)
@@ -187,7 +197,7 @@ class MachineLoss:
         return copies is not None and copies.auto_failover and self.keeps_quorum
 
     def _is_named(self, volume: Volume) -> bool:
-        """Return whether it is a local volume that no replica has as an anonymous one."""
+        """Return whether the volume is a named local volume, as opposed to a replica's anonymous volume."""
         return volume.type == "local" and not self._state.get_members(lookups.APP_VOLUMES_BY_VOLUME, volume.name)
 
     def _advise_copies(self, volume: Volume) -> str:
@@ -238,7 +248,10 @@ class MachineLoss:
         )
 
     def _advise_backups(self, volume: Volume, schedule: BackupSchedule | None) -> str:
-        """Copies do not help against a deleted table, so a volume with copies needs backups, too."""
+        """Return advice on backing up the volume, or "" if its backups are in order.
+
+        Replication does not protect against a deleted table, so a replicated volume needs backups too.
+        """
         if volume.type != "local":
             return self._advise_copies(volume)
         if schedule is None:

@@ -1,4 +1,4 @@
-"""Secrets and config files, and their versions."""
+"""API views of secrets, config files and their versions."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ class SecretItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         version: the newest version.
-        type: `registry` for the login to the image registry `host`, else `text`.
-        updated_at: when the description or the value was changed last.
-        last_accessed: when a container that uses the secret was started last.
+        type: `registry` for credentials for the image registry `host`, and otherwise `text`.
+        updated_at: when the description or the value last changed.
+        last_accessed: when a container that uses the secret was last started.
     """
 
     id: str
@@ -42,7 +42,7 @@ class SecretItem(Struct, frozen=True, kw_only=True):
 
 
 class SecretDetail(SecretItem, frozen=True, kw_only=True):
-    """A secret and its users.
+    """A secret with its versions and the objects that use it.
 
     Attributes:
         versions: the stored versions, the newest last.
@@ -58,7 +58,7 @@ class ConfigFileItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         version: the newest version.
-        updated_at: when the description or the contents were changed last.
+        updated_at: when the description or the contents last changed.
     """
 
     id: str
@@ -74,7 +74,7 @@ class ConfigFileItem(Struct, frozen=True, kw_only=True):
 
 
 class ConfigFileDetail(ConfigFileItem, frozen=True, kw_only=True):
-    """A config file and its users.
+    """A config file with its versions and the objects that use it.
 
     Attributes:
         versions: the stored versions, the newest last.
@@ -104,7 +104,7 @@ def _common(row: Versioned) -> dict[str, object]:
         "name": short(row.name),
         "namespace": row.namespace,
         "description": row.description,
-        # Earlier versions stored the URLs of charts with their logins.
+        # Earlier versions stored Helm chart URLs with embedded credentials.
         "labels": {k: without_login(v) for k, v in row.labels.items()} if HELM_KIND in row.labels else row.labels,
         "version": row.version,
         "created_at": format_utc(row.created_at_s),
@@ -148,7 +148,7 @@ def config_file_detail(state: State, row: ConfigFile) -> ConfigFileDetail:
 
 
 def version_items(state: State, table: str, row: Versioned) -> list[VersionItem]:
-    """The stored versions of `row`, newest first."""
+    """Return the stored versions of a secret or config file, newest first."""
     used = data_uses.list_used_versions(state, table, row.name)
     stored = state.secret_versions if table == "secrets" else state.config_versions
     versions: list[SecretVersion | ConfigVersion] = [stored[version_id(row.name, n)] for n in row.versions[::-1]]

@@ -1,4 +1,4 @@
-"""Volumes, the containers that mount them, and their kept copies."""
+"""API views of volumes, the containers that mount them, and retained ("kept") copies of their data."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from consensus.store.state import State
 
 
 class RecoveryView(Struct, frozen=True, kw_only=True):
-    """The backup that loses the least, if the volume's node is lost.
+    """The backup from which a volume could be recovered with the least data loss if its node were lost.
 
     Attributes:
-        kind: `archive` for the WAL archive of a database, `files`, `dump`, or `point` for a recovery point.
-        schedule: empty for the backup repository.
-        data_at: the time of its data; null for an archive that keeps up with the commits.
-        message: all of this in words, with what would be lost.
+        kind: `archive` for a database's WAL archive, `files`, `dump`, or `point` for a recovery point.
+        schedule: the name of the backup schedule. Empty for the cluster's backup repository.
+        data_at: the time of the backup's data. Null for a WAL archive that is up to date.
+        message: a human-readable summary, including what would be lost.
     """
 
     kind: str
@@ -47,21 +47,26 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     """A volume.
 
     Attributes:
-        used_by: the containers that mount it, without the finished ones of jobs.
-        mount_options: with ``<hidden>`` in place of a password.
-        status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
-            `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for other types.
+        used_by: the containers that mount it, excluding finished job containers.
+        mount_options: the mount options, with any password replaced by ``<hidden>``.
+        status: the status of a local volume's data: `empty` before it has any, `present`, `missing` if its node cannot
+            find it, `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for
+            other volume types.
         message: what to do if the data is missing, or what happens to it if its node is offline.
-        copies: how many nodes are to have the data, with the writer, by the volume's own settings.
-        pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: in seconds, the greatest lag at which a replica takes over automatically.
-        failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
-        sync_interval: in seconds, how often changes are to be replicated.
-        in_pool: whether the data is in the storage pool of its node.
-        replication: the copies as they are; null if the volume is to have none, and is not being moved.
-        recovery: null if no schedule has made a backup of it.
-        awaits_replica: whether it gets a replica automatically once the cluster has three nodes and room.
-        progress: null once it has the storage pool and the replicas that its settings ask for.
+        copies: the desired number of nodes with the data, including the writer, according to this volume's own
+            settings.
+        pooled: whether to keep the data in the storage pool even if the volume is not replicated.
+        max_loss: the maximum replication lag, in seconds, at which a replica is promoted automatically.
+        failover: `auto`, or `manual` if only a user can promote a replica.
+        sync_interval: the configured replication interval, in seconds.
+        in_pool: whether the data is currently in the storage pool of its node.
+        replication: the current replication status. Null if the volume is not configured for replication and is not
+            being moved.
+        recovery: the best backup to recover from. Null if no schedule has backed up the volume.
+        awaits_replica: whether it will get a replica automatically once the cluster has three nodes and enough
+            capacity.
+        progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
+            them.
     """
 
     name: str
@@ -94,11 +99,11 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
 
 
 def users_by_volume(state: State) -> Mapping[str, list[str]]:
-    """Volume → the ids of the tasks that mount it. Finished attempts are left out."""
+    """Map each volume to the IDs of the tasks that mount it, excluding finished job attempts."""
 
     @cache
     def map_users(owner: str) -> Mapping[str, list[str]]:
-        # Once, because an app may have thousands of volumes.
+        # Cached, because an app may have thousands of volumes.
         users = defaultdict(list)
         for task in state.list_app_tasks(owner):
             for name in () if task.is_ended_attempt else {mount.name for mount in state.resolve_spec(task).all_volumes}:
@@ -113,13 +118,13 @@ def users_by_volume(state: State) -> Mapping[str, list[str]]:
 
 
 def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
-    """The fields `status` and `message`."""
+    """Return the `status` and `message` fields of a volume's view."""
     if volume.type != "local":
         return None, ""
     copy = find_live_copy(state, volume.name, volume.node_id)
     if volume.node_id is None or (copy is not None and copy.status == "new"):
         return "empty", ""
-    # The alert also covers the further nodes of a global app.
+    # The alert also covers data that is missing on the other nodes of a global app.
     alert = state.alerts.get(AlertKind.VOLUME_MISSING.id_of(volume.name))
     if copy is not None and copy.status == "missing":
         return "missing", describe_missing(state, volume, volume.node_id)
@@ -186,10 +191,10 @@ def volume_item(
 
 
 class UnreplicatedCounts(Struct, frozen=True):
-    """The numbers of files whose last change did not reach the replica that took over.
+    """The numbers of files whose last change had not reached the replica that was promoted in a failover.
 
     Attributes:
-        missing: files that only the kept copy has.
+        missing: files that exist only in the retained copy.
     """
 
     missing: int
@@ -198,18 +203,23 @@ class UnreplicatedCounts(Struct, frozen=True):
 
 
 class KeptCopyItem(Struct, frozen=True, kw_only=True):
-    """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it expires.
+    """A retained copy of a volume's data that is no longer in use.
+
+    It is kept until a user restores or deletes it, or until it expires.
 
     Attributes:
-        volume: the volume that had the data. It may no longer exist.
+        volume: the volume that the data belonged to. It may no longer exist.
         status: `present`, or `unreachable` while the node is offline or has not reported the copy.
-        reason: why the copy is not in use.
-        bytes: the size of its files; null until the node has measured it.
-        changed_at: the time of the newest change in it.
-        expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
+        reason: why the copy is no longer in use.
+        bytes: the size of its files. Null until the node has measured it.
+        changed_at: the time of its most recent change.
+        expires_at: the latest time at which the copy is deleted. Null unless it is kept for an undo, or was fully
+            replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
-        is_partial: whether it has only the files that a deploy or its undo changed. Only an undo can restore it.
-        unreplicated: null unless the copy is from a failover, and its node has compared it.
+        is_partial: whether it has only the files that a deploy, or the undo of one, changed. Only an undo can restore
+            such a copy.
+        unreplicated: the changes that were lost in a failover. Null unless the copy is from a failover and its node has
+            compared the files.
     """
 
     id: str

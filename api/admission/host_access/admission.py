@@ -1,4 +1,7 @@
-"""Checks what a command asks of nodes, before it is proposed."""
+"""Authorizes the node access that a command requests, before the API proposes the command.
+
+Node access ("power") means settings such as `privileged` that amount to root on the node.
+"""
 
 from __future__ import annotations
 
@@ -47,18 +50,18 @@ from consensus.store.state import State
 
 
 def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
-    """Check `command`, whose specs must be valid.
+    """Check that the author may submit `command`, whose specs must already be valid.
 
     Raises:
-        PermissionDenied: it has a value that the user may not set.
-        Conflict: it has a value that nobody may set there.
+        PermissionDenied: the command has a value that this user may not set.
+        Conflict: the command has a value that nobody may set in that place.
     """
     if isinstance(command, commands.Batch):
         for part in command.commands:
             admit(state, author, part)
         return
     check = CHECKS.get(type(command))
-    # The cluster refuses commands for other namespaces, and a refusal here would tell what is in them.
+    # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
     if check is not None and _is_within_reach(state, author, command):
         check(state, author, command)
 
@@ -66,7 +69,7 @@ def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
 def _is_within_reach(state: State, author: Author, command: commands.AnyCommand) -> bool:
     if author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command))):
         return True
-    # A bare name is also the key of a row in `default`, so decide as the cluster will: after resolving the names.
+    # An unqualified name is also the key of a row in `default`, so resolve the names first, as the cluster will.
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("admission", 1))
     draft.reach = author.reach.namespaces
     named = naming.resolved(draft, command)
@@ -78,7 +81,7 @@ def _is_within_reach(state: State, author: Author, command: commands.AnyCommand)
 def authorise_values(
     state: State, author: Author, namespace: str, value: Struct, before: Struct | None = None, *, prefix: str = ""
 ) -> None:
-    """Check the restricted values that `value` has and `before` has not. Raises PermissionDenied, Conflict."""
+    """Authorize the restricted values that `value` adds to `before`. Raises PermissionDenied or Conflict."""
     tenant = state.find_tenant(namespace)
     hard = tenant if tenant is not None and tenant.isolation_level == "hard" else None
     if author.may_change_nodes and hard is None:
@@ -98,7 +101,10 @@ def authorise_values(
 
 
 def _refused_by_cluster(value: Struct) -> set[str]:
-    """Return the fields that are refused in hard tenants when the command is applied, which the audit log records."""
+    """Return the fields that the cluster itself rejects in hard-isolated tenants when it applies the command.
+
+    They are left to the cluster, so that the audit log records the rejection.
+    """
     if isinstance(value, WorkloadSpec):
         return set(host_access(value))
     return {"type"} if isinstance(value, Volume) else set()
@@ -119,7 +125,7 @@ def _explain(findings: Iterable[Finding], permission: str) -> str:
 def authorise_spec(
     state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None, strategy: Strategy | None = None
 ) -> None:
-    """Check a new app or job, or the change of a stored one. `strategy`: that of the deployment."""
+    """Authorize a new app or job, or a change to the stored spec `before`. `strategy` is the deployment's."""
     authorise_values(state, author, spec.namespace, spec, before)
     if before is not None:
         authorise_program(state, author, spec, before, strategy)
@@ -128,7 +134,7 @@ def authorise_spec(
         spec = replace(
             spec, name=find_or_make_key(map_namespaces(state, "apps", "jobs"), spec.namespace, short(spec.name))
         )
-    # The app's own hooks also run in deployments that nobody asks for, as after a new version of a secret.
+    # The app's own hooks also run in automatic deployments, for example after a secret gets a new version.
     has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
     authorise_engine(state, author, spec, "command", has_hooks=has_hooks)
     refuse_inherited_commands(state, author, spec, before)
@@ -173,7 +179,7 @@ def _change_app(state: State, author: Author, name: str, change: Change, strateg
     )
     authorise_spec(state, author, spec, app.spec, strategy or spec.update_strategy)
     refuse_replica_volumes(state, spec if change.replicas is None else replace(spec, replicas=change.replicas))
-    # A deployment that gives the app power may end before this one is applied.
+    # A running deployment that gives the app node access may finish before this one is applied.
     running = state.find_deployment(app)
     for revision in running.new_revisions if running is not None and change.spec is None else ():
         coming = state.specs[name, revision]
@@ -189,7 +195,7 @@ def _upgrade_database(state: State, author: Author, command: commands.BeginMajor
 
 
 def _execute(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
-    """Check the start of a deployment. The app may have got power since the deployment was created."""
+    """Authorize the start of a deployment. The app may have gained node access since the deployment was created."""
     deployment = state.deployments.get(command.deployment_id)
     if deployment is not None and deployment.status is DeploymentStatus.PENDING:
         _change_app(state, author, deployment.app, deployment.change, deployment.strategy)
@@ -197,7 +203,10 @@ def _execute(state: State, author: Author, command: commands.ExecuteDeployment) 
 
 
 def _refuse_gained_power(state: State, deployment: Deployment) -> None:
-    """Deployments do not record their authors, so an admin's own are refused, too."""
+    """Raise Conflict if the app may have gained node access since the deployment was created.
+
+    Deployments do not record their authors, so this also rejects an admin's own.
+    """
     app = state.apps.get(deployment.app)
     if app is None or not has_power(state, app.spec):
         return
@@ -222,7 +231,7 @@ def _roll_back(state: State, author: Author, command: commands.RollbackDeploymen
 
 
 def _remove_image(state: State, author: Author, command: commands.RemoveImageName) -> None:
-    """Without the cluster's image, its name means one in a public registry."""
+    """Authorize removing a cluster image, after which its name refers to an image in a public registry."""
     authorise_image(state, author, command.namespace, command.image)
 
 
@@ -237,7 +246,10 @@ def _update_pipeline(state: State, author: Author, command: commands.UpdatePipel
 
 
 def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipelineHook) -> None:
-    """Whoever has the webhook's secret can start previews of any commit, and make an app's pipeline build one."""
+    """Authorize a change to a pipeline's webhook.
+
+    Anyone with the webhook's secret can start previews of any commit, and make an app's pipeline build it.
+    """
     known = state.pipelines.get(command.name)
     if known is not None and author.reach.holds(known.namespace):
         _authorise_previews(state, author, known)
@@ -246,7 +258,10 @@ def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipeli
 
 
 def _authorise_previews(state: State, author: Author, pipeline: Pipeline) -> None:
-    """From level 5 on, the previews of a member's settings count for the quotas of the member's tenant."""
+    """Require cluster-wide deploy permission for previews below feature level 5.
+
+    From level 5 on, previews that a tenant member configures count toward the tenant's quotas.
+    """
     stack = pipeline.spec.stack_config
     has_previews = stack is not None and stack.previews is not None
     if has_previews and not author.reach.everywhere and state.feature_level < OWNERS:
@@ -274,9 +289,9 @@ def _create_volume(state: State, author: Author, command: commands.CreateVolume)
 def _write_schedule(
     state: State, author: Author, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
 ) -> None:
-    """Check a backup schedule.
+    """Authorize the creation or update of a backup schedule.
 
-    A target that stays is checked, too: other fields decide what is written there, and what is deleted.
+    An unchanged target is checked too, because other fields decide what is written to it and what is deleted.
     """
     authorise_values(state, author, map_namespaces(state, "volumes")(command.spec.volume) or "", command.spec)
     authorise_schedule(state, author.identity, command.spec)
@@ -296,7 +311,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
     change, ports = ServiceChange(**command.given()), [] if known is None else known.ports
     before = ServiceChange(ports=ports, endpoints=None if known is None else known.endpoints)
     if known is not None and change.ports not in (None, ports):
-        # The ports decide which ports of the endpoints are reached, and from where.
+        # The ports decide which ports of the endpoints can be reached, and from where, so check the endpoints again.
         change = replace(change, endpoints=known.endpoints if change.endpoints is None else change.endpoints)
         before = ServiceChange(ports=ports)
     for i, port in enumerate(change.ports or ()):
@@ -309,7 +324,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
     authorise_values(state, author, namespace, change, before)
     if known is None:
         return
-    # Checks run commands in the apps' containers, and ports publish what listens there.
+    # Health checks run commands in the apps' containers, and ports publish whatever listens in them.
     changed = [name for name in ("health_check", "ports") if getattr(change, name) not in (None, getattr(known, name))]
     for name in sorted(state.apps_by_service.get(known.name, ())) if changed else ():
         authorise_control(state, author, state.apps[name].spec, listed(changed))
@@ -318,7 +333,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
 
 
 def _allow_record(state: State, author: Author, command: commands.AnyCommand) -> None:
-    """Allow a record of a deploy: its specs reach nodes only by later commands, which are checked in turn."""
+    """Allow a command that only records a deploy. Its specs reach nodes through later commands, which are checked."""
 
 
 CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
@@ -353,4 +368,4 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.FinishSwap: _allow_record,
     commands.BeginStackDeploy: _allow_record,
 }
-"""The commands that bring specs to nodes. A test fails if a command with such a spec is missing."""
+"""The check for each command that delivers specs to nodes. A test fails if such a command is missing here."""

@@ -1,4 +1,4 @@
-"""Who may write a secret or config file: only a user who may change all that reads it later."""
+"""Authorizes writes to secrets and config files: the user must be allowed to change everything that reads them."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 STACK_RECORDS = (STACK_LABEL, TEMPLATE_SECRET, VARIABLES_SECRET, SETTINGS_SECRET)
-"""The secrets from which a stack is deployed again."""
+"""The secrets that store a stack's definition, from which it is redeployed."""
 
 
 def check_creation(state: State, author: Author, command: commands.CreateSecret | commands.CreateConfigFile) -> None:
-    """Settings and earlier revisions can name what does not exist now."""
+    """Authorize creating a secret or config file, which settings and earlier revisions may already refer to."""
     _authorise_value(state, author, command.row, "name")
 
 
@@ -46,7 +46,7 @@ def check_secret_update(state: State, author: Author, command: commands.UpdateSe
     if command.labels not in (None, row.labels):
         _authorise_record(state, author, row, "labels")
     if command.host not in (None, row.host):
-        # The next pull sends the stored password there.
+        # The next pull would send the stored password to the new host, so this requires read access.
         author.identity.authorise_in(Need(Access.VIEW, "secrets:read"), row.namespace)
 
 
@@ -57,7 +57,7 @@ def check_config_file_update(state: State, author: Author, command: commands.Upd
 
 
 def check_deletion(state: State, author: Author, command: commands.DeleteSecret | commands.DeleteConfigFile) -> None:
-    """Check what reads a row without keeping it from being deleted."""
+    """Authorize deleting a secret or config file, checking the readers whose references do not block deletion."""
     row = (state.secrets if isinstance(command, commands.DeleteSecret) else state.config_files).get(command.name)
     if row is not None:
         _authorise_cluster_readers(state, author, row, "name")
@@ -84,12 +84,15 @@ def _authorise_value(state: State, author: Author, row: Versioned, field: str) -
 
 
 def _authorise_workloads(state: State, author: Author, row: Versioned, field: str) -> None:
-    """A mounted file or variable can be a script, or name a library to load. A route's password lets people in."""
+    """Require permission to control each app and job that uses the secret or config file.
+
+    A mounted file or variable can be a script, or name a library to load. A route's password grants access.
+    """
     table, name = _name_table(row), short(row.name)
     key = find_or_make_key(map_namespaces(state, table), row.namespace, name)
 
     def is_mounted(spec: WorkloadSpec) -> bool:
-        # A row that is created again can give a chosen version another value.
+        # A row that is re-created can give a pinned version a different value.
         mounts = (each for each in data_uses.list_data_mounts(spec, table) if each.version not in row.versions)
         return any(short(each.name) == name for each in mounts)
 
@@ -103,10 +106,10 @@ def _authorise_workloads(state: State, author: Author, row: Versioned, field: st
 
 
 def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> Iterator[WorkloadSpec]:
-    """Yield the specs that may use a row now, after the running deploy, or after a rollback."""
+    """Yield the specs that may use a secret or config file now, after the running deploy, or after a rollback."""
     for owner, revision in state.find(lookups.SPECS_BY_DATA, (table, key)):
         app = state.apps.get(owner)
-        # Once an app has given up its power, its history does not lock its data.
+        # Once an app has given up its node access, its old revisions no longer restrict writes to its data.
         if app is not None and (app.rollout or has_power(state, app.spec)):
             yield state.specs[owner, revision]
     checkpoint, deploy = state.last_deploys.get(namespace), find_open_deploy(state, namespace)
@@ -126,7 +129,10 @@ def _authorise_cluster_readers(state: State, author: Author, row: Versioned, fie
 
 
 def _authorise_record(state: State, author: Author, row: Secret, field: str) -> None:
-    """A record that is written directly would avoid the checks of the deploy that it claims to be from."""
+    """Restrict direct writes to the secrets in which deploys keep their records.
+
+    A directly written record would bypass the checks of the deploy that it claims to come from.
+    """
     name = short(row.name)
     is_record = name in (STACK_LABEL, TEMPLATE_SECRET, SETTINGS_SECRET) or name.startswith(RELEASE_PREFIX)
     if is_record and not (author.writes_record or author.may_change_nodes):

@@ -1,4 +1,4 @@
-"""Who may change the inputs of objects that act with more rights than the client has."""
+"""Authorizes changes to the inputs of pipelines and images that run with more node access than the user has."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.store.state import State
 
 
 def authorise_guarded(state: State, author: Author, pipeline: Pipeline, what: str) -> None:
-    """Raise PermissionDenied if `pipeline` has power over nodes, and the user has not. `what` names the input."""
+    """Raise PermissionDenied if `pipeline` has node access and the user does not. `what` names the changed input."""
     if state.feature_level >= OWNERS and not author.may_change_nodes and owners.is_guarded(state, pipeline):
         raise PermissionDenied(
             f"{what}: pipeline {short(pipeline.name)!r} has node access, so this needs permission"
@@ -21,6 +21,6 @@ def authorise_guarded(state: State, author: Author, pipeline: Pipeline, what: st
 
 
 def authorise_image(state: State, author: Author, namespace: str, image: str) -> None:
-    """Raise PermissionDenied if something with power over nodes would run what the user stores as `image`."""
+    """Raise PermissionDenied if the user lacks node access and something with it would run the stored `image`."""
     if not author.may_change_nodes and (reason := owners.explain_guarded_image(state, namespace, image)):
         raise PermissionDenied(f"{reason}, so this needs permission {author.lacked_permission}")

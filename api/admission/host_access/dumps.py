@@ -1,4 +1,4 @@
-"""Who may use a backup schedule that runs commands in an app: only who may run commands there anyway."""
+"""Authorizes backup schedules that run dump commands in an app. They need permission to exec in that app."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _EXEC = Need(Access.OPERATE, "containers:exec")
 
 
 def authorise_commands(state: State, identity: Identity, volume: str, app: str | None) -> None:
-    """Raise PermissionDenied unless the user may run commands in the app of a volume, whose bare name is `app`."""
+    """Raise PermissionDenied unless the user may run commands in the volume's app, named `app` without namespace."""
     identity.authorise_in(_EXEC, state.volumes[volume].namespace)
     author = Author(identity, identity.reach(_EXEC))
     if (row := map_apps(state, volume).get(app or "")) is not None:
@@ -29,10 +29,10 @@ def authorise_schedule(state: State, identity: Identity, spec: BackupSpec) -> No
 
 
 def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupSpec | None) -> DumpApproval | None:
-    """Return what the commands of `spec` may reach if `author` writes it, in place of the schedule `before`.
+    """Return the node access approved for the dump commands of `spec`, when `author` replaces schedule `before`.
 
-    Commands that stay as they are get no more than they had. So an admin who suspends a member's schedule does not
-    approve its commands.
+    Unchanged commands never gain more access than they had. For example, an admin who suspends a tenant member's
+    schedule does not thereby approve its commands.
     """
     if spec.dump is None:
         return None

@@ -1,6 +1,7 @@
-"""The decision for each field of the specs that nodes act on, and the search for restricted values. Pure.
+"""The node access rule for every spec field that nodes act on, and the search for restricted values in a spec.
 
-A test fails while a field of one of these structs, or of a struct inside them, is missing here.
+"Power" means access that amounts to root on the node. A test fails if any field of these structs, or of a struct nested
+in them, is missing here. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -51,13 +52,14 @@ Check = Callable[[Any, Any, Scene], Objections]
 
 
 class Rule(Struct, frozen=True):
-    """Who may set a field. Whoever may write the object may set all values to which no check objects.
+    """The access rule for one field. Any user who may write the object may set values that no check flags.
 
     Attributes:
-        power: finds the values that amount to root on the node. They need `nodes:update`, and hard tenants get none.
+        power: finds the values that amount to root on the node. They need `nodes:update`, and are forbidden in
+            hard-isolated tenants.
         reserved: finds other values that need `nodes:update`.
-        program: whether the field decides what containers run, where, and who reaches them. While containers have
-            power, a change of it needs `nodes:update`.
+        program: whether the field decides what containers run, where they run, and who can reach them. If the
+            containers have power, changing it needs `nodes:update`.
     """
 
     power: Check | None = None
@@ -66,9 +68,9 @@ class Rule(Struct, frozen=True):
 
 
 FREE = Rule(program=False)
-"""The value does not reach the node, or only as a number or a time."""
+"""Rule for values that do not reach the node, or reach it only as a number or a time."""
 CONFINED = Rule()
-"""The value acts only inside the containers, or the node confines it where it uses it."""
+"""Rule for values that act only inside the containers, or that the node confines where it uses them."""
 
 
 def _all(rule: Rule, names: str) -> dict[str, Rule]:
@@ -82,7 +84,7 @@ _CONTAINER = {
     "security_opt": Rule(power=values.security_options, reserved=values.new_privileges),
     "ulimits": Rule(reserved=values.ulimits),
     "oom_score_adj": Rule(reserved=values.oom_score),
-    # Nodes ask the registry before they use an image that another namespace has pulled.
+    # Nodes check with the registry before they use an image that another namespace has pulled.
     **_all(CONFINED, "image image_digest pull_policy"),
     **_all(CONFINED, "entrypoint command args env env_fields working_dir user group_add read_only cap_drop"),
     **_all(CONFINED, "stdin_open init stop_signal volumes scratch anonymous_volumes secrets configs data_directories"),
@@ -96,7 +98,7 @@ _WORKLOAD = {
     **_all(Rule(power=values.host_mode), "network_mode pid ipc"),
     "networks": Rule(reserved=values.networks),
     "labels": Rule(reserved=values.labels, program=False),
-    # Validation admits only the parameters of the replica's own namespaces.
+    # Validation allows only the kernel parameters of the replica's own Linux namespaces.
     "sysctls": CONFINED,
     **_all(CONFINED, "hostname extra_hosts dns dns_search dns_opt internal fs_group init_containers sidecars"),
     **_all(CONFINED, "resolve_image node_affinity tolerations service_links"),
@@ -190,14 +192,14 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         **_all(FREE, "restored_line"),
         "access": CONFINED,
     },
-    # The API sets both. The sealed options differ from `mount_options` only in passwords without commas.
+    # The API sets both. The encrypted options differ from `mount_options` only in passwords, which contain no commas.
     ServerAccess: _all(CONFINED, "options_sealed guarded"),
     BackupSpec: {
         **_all(CONFINED, "target dump approval"),
         **_all(FREE, "name volume schedule time_zone compression keep suspended timeout passphrase_sealed"),
         **_all(FREE, "verify_schedule incremental"),
     },
-    # Only who may run commands in the app writes a dump, and the API sets its approval: see dumps.py.
+    # Only a user who may run commands in the app can configure a dump, and the API sets its approval; see dumps.py.
     Dump: _all(CONFINED, "app preset command restore_command"),
     DumpApproval: _all(CONFINED, "powers confined"),
     DirectoryTarget: {"path": Rule(reserved=values.node_directory)},
@@ -222,14 +224,15 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     # -- builds and pipelines
     BuildOptions: {
         "network": Rule(power=values.host_mode),
-        # The building node checks the images that these lead to (runtime/builds).
+        # The building node checks the images that these refer to (runtime/builds).
         **_all(CONFINED, "dockerfile args cache_from"),
         **_all(CONFINED, "target labels platform platforms extra_hosts contexts has_credentials"),
         **_all(FREE, "no_cache no_cache_filter pull shm_size"),
         "ulimits": Rule(reserved=values.ulimits),
     },
     PipelineSpec: {
-        # Nodes refuse URLs that lead to themselves (runtime/user_urls.py). Git gets HTTPS or SSH, and checked refs.
+        # Nodes reject URLs that resolve to themselves (runtime/user_urls.py). Git is limited to HTTPS or SSH, and to
+        # validated refs.
         **_all(CONFINED, "repository_url branch webhook_url status_config"),
         **_all(CONFINED, "repository_secret webhook_secret build_config test_config steps cache_config"),
         **_all(CONFINED, "deployment_config stack_config"),
@@ -241,7 +244,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     StepSecret: _all(CONFINED, "name env target"),
     PipelineCache: {"paths": CONFINED, "size": FREE},
     PipelineDeployment: {**_all(CONFINED, "strategy app"), **_all(FREE, "environment replicas")},
-    # The deploy itself is a request of the pipeline's owner, which is checked like any other.
+    # The deploy itself is a request by the pipeline's owner, and is checked like any other.
     PipelineStack: {
         **_all(CONFINED, "path files profiles format variables variables_secret secret_variables previews"),
         "poll_until_webhook": FREE,
@@ -259,12 +262,12 @@ _INDEX = re.compile(r"\[[0-9]+\]")
 
 
 class Finding(Struct, frozen=True):
-    """A value that needs `nodes:update`.
+    """A restricted value in a spec, which needs the permission `nodes:update`.
 
     Attributes:
-        path: of its field, such as ``sidecars[0].binds``.
-        item: the value, or the part of it that is restricted. It may be secret.
-        reason: for the user; "" if the name of the field says enough.
+        path: the path of its field, such as ``sidecars[0].binds``.
+        item: the value, or its restricted part. It may be secret.
+        reason: an explanation for the user; "" if the field's name is enough.
     """
 
     path: str
@@ -274,7 +277,7 @@ class Finding(Struct, frozen=True):
 
     @property
     def key(self) -> tuple[str, str]:
-        """The same for a value that only has another place in its list."""
+        """A comparison key that ignores the value's position in lists."""
         return _INDEX.sub("", self.path), repr(self.item)
 
 
@@ -299,7 +302,7 @@ def find_restricted(value: Struct, scene: Scene, prefix: str = "") -> Iterator[F
 
 
 def _may_be_restricted(kind: type) -> bool:
-    """Return whether the items of a list need a look. An app may have thousands of ports and routes."""
+    """Return whether list items of this type need checking. An app may have thousands of ports and routes."""
     return issubclass(kind, Struct) and kind not in (Port, ServicePort, HttpRoute)
 
 

@@ -1,7 +1,8 @@
-"""Commands that reach containers without a change of their spec: by mounted files, and by the checks of services.
+"""Guards against commands that reach containers without a spec change, via mounted files or service checks.
 
-A member who writes a spec confines it, which keeps it off the process engine. These ways do not confine it. And a
-service may exist before its app, with a command that the app's author has never seen.
+A spec written by a namespace member is marked as confined, which keeps it off the process engine, where commands run
+unisolated as the daemon's user. These indirect changes do not mark it. In addition, a service may exist before its app,
+with a health check command that the app's author has never seen.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from consensus.store.state import State
 
 
 def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
-    """Raise PermissionDenied if a member changes `what`, and the stored `spec` may get onto the process engine."""
+    """Raise PermissionDenied if a namespace member changes `what` while `spec` may run on the process engine."""
     if not author.reach.everywhere and (node := _find_untrusting_node(state, spec)) is not None:
         raise PermissionDenied(
             f"{what}: {short(spec.name)!r} may be placed on node {node.id}, which has the process engine. Update"
@@ -31,9 +32,9 @@ def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, 
 
 
 def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None) -> None:
-    """Raise Conflict if the change from `before` to `spec` gives the command of a service's check power over a node.
+    """Raise Conflict if changing `before` to `spec` would run a service's health check command with node access.
 
-    Services do not record who has written their checks, so an admin's own are refused, too.
+    Services do not record who wrote their checks, so this also rejects an admin's own.
     """
     if not isinstance(spec, AppSpec) or not (services := _find_services_with_commands(state, spec)):
         return
@@ -64,8 +65,7 @@ def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
 
 
 def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
-    """Return a node with the process engine that may get replicas of `spec`, although it does not trust their
-    namespace."""
+    """Return a process engine node that may get replicas of `spec` although it does not trust their namespace."""
     if is_confined(state, spec.name) or state.is_isolated(spec.namespace) or process_lacks(spec):
         return None
     tenant = state.find_node_tenant(spec.namespace)
@@ -75,6 +75,6 @@ def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
 
 
 def _has_members(state: State, namespace: str) -> bool:
-    """Return whether a tenant or a role gives rights that are limited to `namespace`."""
+    """Return whether a tenant or a role grants permissions that are limited to `namespace`."""
     scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
     return state.find_tenant(namespace) is not None or f"namespace/{namespace}" in scopes

@@ -1,7 +1,7 @@
-"""Who may change or enter containers that have power over their node.
+"""Authorizes changing or exec'ing into containers that have root-equivalent access ("power") to their node.
 
-Whoever chooses the program of such a container has its power. There are two kinds: containers with settings such as
-`privileged`, and all replicas on the process engine, which are processes of the daemon's user.
+Whoever chooses the program of such a container gains its access. There are two kinds: containers with settings such as
+`privileged`, and all replicas on the process engine, which run as processes of the daemon's user.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ _SHOWN = 5
 
 
 class Author(Struct, frozen=True):
-    """The user of a request.
+    """The user who made a request.
 
     Attributes:
-        reach: the namespaces in which they may perform its operation.
+        reach: the namespaces in which the user may perform the request's operation.
         writes_record: whether the operation is a `RecordWrite`, whose value the server has composed.
     """
 
@@ -61,7 +61,7 @@ class Author(Struct, frozen=True):
 
     @property
     def lacked_permission(self) -> str:
-        """The permission for power over nodes, and how to get it, for refusals."""
+        """Text for error messages that names the permission needed for node access, and how to get it."""
         run = self.identity.run
         if limits := self.identity.input_limits:
             return (
@@ -76,13 +76,13 @@ class Author(Struct, frozen=True):
 
 
 def listed(paths: Iterable[str]) -> str:
-    """Return the first few of `paths`, each once."""
+    """Format the first few distinct `paths` as a comma-separated list."""
     names = list(dict.fromkeys(paths))
     return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
 
 
 def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
-    """Return the paths of the settings that give the containers power over their node, by `Finding.key`."""
+    """Return the paths of the settings that give the containers access to their node, by `Finding.key`."""
     found = find_restricted(spec, Scene(state, spec.namespace, EVERYWHERE))
     return {finding.key: finding.path for finding in found if finding.is_power}
 
@@ -90,9 +90,9 @@ def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
 def authorise_program(
     state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec, strategy: Strategy | None = None
 ) -> None:
-    """Raise PermissionDenied if the change from `before` to `spec` runs something new with power over the node.
+    """Raise PermissionDenied if changing `before` to `spec` would run something new with node access.
 
-    `strategy` is that of the deployment. Its hooks run with the settings of either spec.
+    `strategy` is the deployment's strategy. Its hooks run with the settings of either spec.
     """
     if author.may_change_nodes or is_delegated(before):
         return
@@ -109,7 +109,7 @@ def authorise_program(
 
 
 def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], str]) -> Iterator[WorkloadSpec]:
-    """Yield the app's earlier revisions that had the same power. Only who may give it can have written them."""
+    """Yield the app's earlier revisions with the same node access. Only an authorized user can have written them."""
     app = state.apps.get(spec.name)
     for entry in () if app is None else app.history:
         earlier = state.specs.get((spec.name, entry.revision))
@@ -118,7 +118,10 @@ def _approved(state: State, spec: WorkloadSpec, powers: dict[tuple[str, str], st
 
 
 def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
-    """Return the same for a stored spec, which has keys for names, and for the request that wrote it."""
+    """Return a spec's program fields, normalised so that a stored spec equals the request that wrote it.
+
+    Stored specs use keys where requests use names.
+    """
     written = as_written(state, spec)
     if isinstance(written, AppSpec):
         written = replace(written, service=written.service or short(spec.name))
@@ -126,13 +129,16 @@ def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
 
 
 def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
-    """Raise PermissionDenied unless the user may change, by `what`, what the containers of a stored spec run."""
+    """Raise PermissionDenied unless the user may control what the containers of a stored spec run.
+
+    `what` names the input that is being changed.
+    """
     authorise_power(state, author, spec, what)
     authorise_engine(state, author, spec, what)
 
 
 def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
-    """Raise PermissionDenied unless the user may run commands in the containers of `task`, copy files or connect."""
+    """Raise PermissionDenied unless the user may exec in, copy files to or from, or connect to `task`."""
     spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
     authorise_power(state, author, spec, what)
     if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
@@ -140,7 +146,7 @@ def authorise_entry(state: State, author: Author, task: Task, what: str) -> None
 
 
 def authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
-    """Raise PermissionDenied if the containers of `spec` have power over their node that the user has not."""
+    """Raise PermissionDenied if the containers of `spec` have node access that the user lacks."""
     if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
         raise _guarded(author, what, spec, powers.values())
 
@@ -153,9 +159,9 @@ def _guarded(author: Author, what: str, spec: WorkloadSpec, powers: Iterable[str
 
 
 def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str, *, has_hooks: bool = False) -> None:
-    """Raise PermissionDenied if a user of some namespaces writes `spec`, and the process engine would run it.
+    """Raise PermissionDenied if a namespace-limited user writes a `spec` that the process engine would run.
 
-    Where other nodes can run it, the scheduler keeps it off the process engine (`App.confined`).
+    If other nodes can run it, the scheduler keeps it off the process engine (`App.confined`).
     """
     if author.reach.everywhere:
         return
@@ -170,15 +176,14 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
         else ()
     )
     used = next((closed[task.node_id] for task in tasks if task.node_id in closed), None)
-    # Older leaders do not keep it off these nodes.
+    # Older leaders do not keep confined specs off these nodes.
     may_get_there = state.feature_level < CONFINED_WORKLOADS and not state.is_isolated(namespace)
     if used or len(closed) == len(nodes) or (may_get_there and (has_hooks or not process_lacks(spec))):
         raise _unconfined(what, used or closed[min(closed)], namespace)
 
 
 def explain_engines(state: State, namespaces: Collection[str]) -> str:
-    """Return what nodes with the process engine mean for the users of `namespaces`, as sentences; "" if there are
-    none."""
+    """Explain how process engine nodes affect the users of `namespaces`, or return "" if there are no such nodes."""
     nodes = [
         node for node in state.nodes.values() if node.facts.engine == PROCESS and node.status is not NodeStatus.LEFT
     ]

@@ -1,6 +1,6 @@
-"""Counts the volumes of single replicas for the storage quota before they exist.
+"""Checks a tenant's storage quota for per-replica volumes before those volumes exist.
 
-The leader creates them when it places the replicas, and a quota must not stop that.
+The leader creates them when it places the replicas, and a quota must not block that step.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from consensus.store.state import State
 
 
 def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
-    """Raise Conflict if the replicas of `spec` need more volumes than before, and the tenant has no room for them."""
+    """Raise Conflict if `spec` needs more per-replica volumes than before, and they exceed the tenant's quota."""
     tenant = state.find_tenant(spec.namespace)
     if tenant is None or tenant.resource_quotas.storage_limit is None or not spec.has_own_volumes:
         return
@@ -34,11 +34,11 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
 
 
 def _count_missing(state: State, spec: AppSpec) -> int:
-    """Return how many volumes, with their copies, are yet to be created if the app has as many replicas as it may."""
+    """Return how many volume copies would still have to be created if the app scaled to its maximum replicas."""
     names = {short(mount.name) for mount in spec.all_volumes if mount.per_replica}
     own = state.find(lookups.VOLUMES_BY_STEM, *((spec.namespace, name) for name in names))
     present = sum(1 <= int(key.rpartition("-")[2]) <= spec.most_replicas for key in own)
-    # They get the copies of their mounts, the cluster's default, or those of a volume that all replicas mount.
+    # The number of copies comes from the mounts, the cluster's default, or a volume that all replicas share.
     homes = map_namespaces(state, "volumes")
     shared = [
         find_or_make_key(homes, spec.namespace, short(each.name)) for each in spec.all_volumes if not each.per_replica

@@ -1,7 +1,7 @@
-"""The allowed values of restricted fields. Pure.
+"""The allow-lists for spec fields that can give containers access to their node. Does no I/O.
 
-Each check takes a field's value, the struct that has the field, and the `Scene`. It yields what is off the allow-list,
-as pairs of the item and the reason. Reasons never repeat values that may be secret.
+Each check takes a field's value, the struct that contains the field, and the `Scene`. It yields an (item, reason) pair
+for everything outside the allow-list. Reasons never include values that may be secret.
 
 Sources: nfs(5), mount.cifs(8), getrlimit(2), and Kubernetes' Pod Security Standard "baseline".
 """
@@ -54,23 +54,28 @@ _CIFS = frozenset(
     "user_xattr nouser_xattr cifsacl noacl".split()
 )
 MOUNT_OPTIONS: Mapping[str, frozenset[str]] = {"nfs": _NFS, "nfs4": _NFS, "cifs": _CIFS, "smb3": _CIFS}
-"""The file systems that only talk to a server, with their options."""
+"""The allowed network file systems, with their allowed mount options."""
 _OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook", "hivemind.project"))
-"""The labels with Hivemind's prefix that stacks and charts set in the name of their users."""
+"""The labels with Hivemind's prefix that stacks and charts set on behalf of their users."""
 _MOST_ULIMITS = {"rtprio": 0, "nice": 20}
-"""Higher values let processes take the processors from the daemon. A limit `nice` of 20 is the usual niceness 0."""
+"""Higher values let processes starve the daemon of CPU. A `nice` limit of 20 corresponds to the default niceness
+of 0.
+"""
 _NODE_PORTS = {(22, "tcp"): "SSH", (4484, "tcp"): "the registry", (4789, "udp"): "VXLAN", (51842, "udp"): "WireGuard"}
 
 
 class Scene(Struct, frozen=True):
-    """Where a spec is written. `reach`: the namespaces in which its author may write such specs."""
+    """The context in which a spec is checked: the cluster state and the spec's namespace.
+
+    `reach` holds the namespaces in which the author may write such specs.
+    """
 
     state: State
     namespace: str
     reach: Reach
 
     def is_foreign(self, namespace: str) -> bool:
-        """Return whether `namespace` is neither the author's nor one of the same tenant."""
+        """Return whether `namespace` is outside both the author's scope and the spec's tenant."""
         if namespace == self.namespace or self.reach.holds(namespace):
             return False
         tenant = self.state.find_tenant(self.namespace)
@@ -124,9 +129,9 @@ def labels(given: Mapping[str, str], owner: object, scene: Scene) -> Objections:
 
 
 def bound_volume(name: str, mount: VolumeMount, scene: Scene) -> Objections:
-    """Check the mount of a volume that leads to the node.
+    """Flag the mount of a volume that is effectively a bind mount of the node's files.
 
-    Earlier versions let every user create such volumes, so their existence proves no admin's consent.
+    Earlier versions let every user create such volumes, so their existence does not prove an admin's consent.
     """
     volume = _volume(name, scene)
     if volume is not None and volume.is_disguised_bind:
@@ -134,9 +139,9 @@ def bound_volume(name: str, mount: VolumeMount, scene: Scene) -> Objections:
 
 
 def host_sub_path(path: str, mount: VolumeMount, scene: Scene) -> Objections:
-    """Check a `sub_path` in a directory of the node.
+    """Flag a `sub_path` in a hostpath volume.
 
-    Another container can replace the directory by a link between the node's check and the engine's mount.
+    Another container could replace the directory with a link between the node's check and the engine's mount.
     """
     volume = _volume(mount.name, scene)
     if volume is not None and volume.type == "hostpath":
@@ -153,11 +158,10 @@ def _volume(name: str, scene: Scene) -> Volume | None:
 
 
 def networks(names: Sequence[str], owner: object, scene: Scene) -> Objections:
-    """Check the networks of a spec.
+    """Flag the networks of a spec that belong to another namespace.
 
-    Names of networks are those of the whole cluster, except in tenants that are isolated.
-
-    A namespace may stay in a network that it is in, so an admin admits it by deploying one app there.
+    Network names are cluster-wide, except in isolated tenants. A namespace may stay in a network that it has already
+    joined, so an admin can admit it by deploying one app there.
     """
     state = scene.state
     if scene.reach.everywhere or state.is_isolated(scene.namespace):
@@ -169,7 +173,7 @@ def networks(names: Sequence[str], owner: object, scene: Scene) -> Objections:
         namespaces = {spec.namespace for spec in users if not state.is_isolated(spec.namespace)}
         if scene.namespace in namespaces:
             continue
-        # A stack's networks begin with its namespace, and are kept for it before its first deploy.
+        # A stack's network names start with its namespace, and are reserved for it even before its first deploy.
         prefix = name.partition("_")[0] if "_" in name else scene.namespace
         is_kept = not namespaces and scene.is_foreign(prefix) and _is_known(state, prefix)
         if is_kept or any(map(scene.is_foreign, namespaces)):
@@ -177,7 +181,7 @@ def networks(names: Sequence[str], owner: object, scene: Scene) -> Objections:
 
 
 def _list_workloads(state: State, network: str) -> Iterator[WorkloadSpec]:
-    """Yield the specs of the network's apps and jobs, and all to which running deployments lead."""
+    """Yield the specs of the network's apps and jobs, and the new specs of all running deployments."""
     for table, lookup in lookups.BY_NETWORK.items():
         yield from (getattr(state, table)[key].spec for key in state.get_members(lookup, network))
     for name in state.changing_apps:
@@ -195,15 +199,15 @@ def _is_known(state: State, namespace: str) -> bool:
 
 
 def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: Scene) -> Objections:
-    """Check the published ports of a spec.
+    """Flag published ports that nodes reserve for their own services.
 
-    After a reboot, a published port may be opened before the program that it is meant for.
+    After a reboot, a published port could be opened before the program that the port is meant for.
     """
     state, kept = scene.state, dict(_NODE_PORTS)
     for facts in (node.facts for node in state.nodes.values()):
         kept[facts.api_port, "tcp"] = "the API"
         kept[facts.peer_port, "tcp"] = kept[facts.peer_port, "udp"] = "the cluster"
-    # Once there are domains, their ports are refused to everybody.
+    # Once any domain exists, the domain ports are denied to everybody.
     if not scene.reach.everywhere and not state.apps_by_domain:
         kept |= {(number, "tcp"): "the domains of all namespaces" for number in get_domain_ports(state)}
     for port in ports:
@@ -239,7 +243,7 @@ def mount_options(text: str, volume: Volume, scene: Scene) -> Objections:
     for number, option in enumerate(text.split(","), 1):
         name, _, value = option.partition("=")
         if name not in MOUNT_OPTIONS.get(kind, ()):
-            # After a password with a comma, the name is a part of the password.
+            # If a password contains a comma, this name is part of the password and must not be shown.
             which = f"option {number}" if follows_password else f"option {name[:40]!r}"
             yield option, f"{which} is not one of the mount options that affect only the server"
         elif name == "sec" and "krb5" in value:
@@ -249,7 +253,7 @@ def mount_options(text: str, volume: Volume, scene: Scene) -> Objections:
 
 def server(host: str, volume: Volume, scene: Scene) -> Objections:
     bare = host.strip("[]")
-    # It becomes a part of the options, and of the device's path.
+    # The host is inserted into the mount options and the device path.
     if any(server_problems("", f"[{bare}]" if ":" in bare else host)):
         yield host, "anything but a host name or an IP address can inject mount options"
     elif is_of_node(scene.state, host):
@@ -257,7 +261,10 @@ def server(host: str, volume: Volume, scene: Scene) -> Objections:
 
 
 def exported_path(path: str, volume: Volume, scene: Scene) -> Objections:
-    """Check the directory of an NFS volume. An NFS server trusts the node, so it does not keep the namespaces apart."""
+    """Flag an NFS path that overlaps another namespace's volume.
+
+    An NFS server trusts the node, so it does not isolate namespaces.
+    """
     if scene.reach.everywhere or not _is_nfs(volume):
         return
     wanted = PurePosixPath(normal(path))

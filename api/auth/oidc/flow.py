@@ -1,4 +1,8 @@
-"""A login under way. No node stores it: the client that began it keeps it sealed, and returns it with the code."""
+"""The state of an OpenID Connect login in progress.
+
+No node stores it. The client that started the login holds it in encrypted form, and returns it with the authorization
+code.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +29,8 @@ class Flow(Struct, frozen=True, kw_only=True):
     """The secrets of one login.
 
     Attributes:
-        state: ``browser.RANDOM``, or ``terminal-PORT.RANDOM``, by which the dashboard knows where the code must go.
-        verifier: of PKCE (RFC 7636).
+        state: ``browser.RANDOM`` or ``terminal-PORT.RANDOM``. It tells the dashboard where to send the code.
+        verifier: the PKCE code verifier (RFC 7636).
     """
 
     issuer: str
@@ -50,9 +54,10 @@ def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -
 def format_authorization_url(
     endpoint: str, provider: LoginProvider, flow: Flow, supported: Collection[str] | None
 ) -> str:
-    """Return the address at which the person logs in. `endpoint` may have a query of its own.
+    """Return the provider's URL at which the user logs in. `endpoint` may already have a query string.
 
-    `supported`: the scopes that the provider lists, if it does. Many refuse `groups`, which is no standard.
+    `supported` holds the scopes that the provider advertises, if any. Many providers reject the non-standard scope
+    `groups`.
     """
     lacks_groups = provider.scopes == DEFAULT_SCOPES and supported is not None and "groups" not in supported
     scopes = [each for each in provider.scopes if each != "groups" or not lacks_groups]
@@ -75,7 +80,7 @@ def seal(flow: Flow, token_key: bytes) -> str:
 
 
 def unseal(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> Flow:
-    """Return the flow. Raises AuthenticationFailed if none of `token_keys` has sealed it, or if it has expired."""
+    """Decrypt a flow. Raises AuthenticationFailed if it has expired or none of `token_keys` decrypts it."""
     for key in token_keys:
         with suppress(CryptoError, ValueError):
             flow = msgspec.json.decode(_make_box(key).decrypt(base64.urlsafe_b64decode(sealed)), type=Flow)

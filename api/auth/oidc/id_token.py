@@ -14,14 +14,17 @@ from consensus.model.login_provider import LoginProvider
 Claims = Mapping[str, Any]
 CLOCK_SKEW_S = 60
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
-"""Only signatures by the provider's private key."""
+"""Only asymmetric algorithms, which prove that the provider's private key signed the token."""
 _MAX_SUBJECT_LENGTH = 255
 
 
 def validate(
     token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvider, *, nonce: str, now_s: float
 ) -> Claims:
-    """Return the claims of `token`. `keys`: the provider's JWK set. Raises AuthenticationFailed with the reason."""
+    """Validate `token` against the provider's JWK set `keys`, and return its claims.
+
+    Raises AuthenticationFailed with the reason.
+    """
     try:
         claims = _decode(token, keys, provider)
     except jwt.InvalidIssuerError:
@@ -54,7 +57,7 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
                 key.key,
                 algorithms=[algorithm],
                 audience=provider.client_id,
-                # A list, because PyJWT 2.10.0 takes any part of a text for a match.
+                # Pass a list, because PyJWT 2.10.0 accepts any substring of a string as a match.
                 issuer=[provider.issuer],
                 # `_check_times` compares with the caller's clock.
                 options={
@@ -69,7 +72,7 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
 
 
 def _load_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, algorithm: str) -> Iterator[jwt.PyJWK]:
-    """Yield the keys that may have made the signature. A set may also have keys of other kinds and uses."""
+    """Yield the keys that could have made the signature. A JWK set may also hold keys of other types and uses."""
     for key in keys:
         if key_id in (None, key.get("kid")) and key.get("use", "sig") == "sig" and key.get("alg") in (None, algorithm):
             try:
@@ -93,7 +96,7 @@ def _refuse(reason: str) -> AuthenticationFailed:
 
 
 def find_claim(claims: Claims, name: str) -> object:
-    """Return the claim `name`, or None. Unless a claim has the whole name, its dots lead into objects."""
+    """Return the claim `name`, or None. If no claim has that exact name, dots select nested fields."""
     if name in claims:
         return claims[name]
     value: object = claims
@@ -103,17 +106,18 @@ def find_claim(claims: Claims, name: str) -> object:
 
 
 def read_groups(claims: Claims, name: str) -> frozenset[str]:
-    """Return the values of the claim `name`: a list, a single text, or the keys of an object.
+    """Return the groups in the claim `name`, which may be a list, a single string, or an object's keys.
 
     Raises:
-        AuthenticationFailed: the provider has left the groups out for their number, as Microsoft Entra ID does.
+        AuthenticationFailed: the provider omitted the groups because there are too many, as Microsoft Entra ID does.
     """
     value = find_claim(claims, name)
     if value is None and find_claim(claims, f"_claim_names.{name}") is not None:
         raise AuthenticationFailed(
             "you have more groups than the provider puts in a token: have it send only the groups of this application"
         )
-    # Many providers let people enter any address. Entra says by `xms_edov` that the owner of its domain has checked it.
+    # Require a verified address, since many providers accept any. Entra's `xms_edov` means that the domain's owner
+    # verified it.
     if name == "email" and claims.get("email_verified", claims.get("xms_edov")) is not True:
         return frozenset()
     values = value if isinstance(value, list | Mapping) else [value]
@@ -121,6 +125,6 @@ def read_groups(claims: Claims, name: str) -> frozenset[str]:
 
 
 def read_name(claims: Claims, name: str) -> str:
-    """Return what the person is called: the claim `name`, else their e-mail address, else the subject."""
+    """Return the user's name: the claim `name`, or else the e-mail address, or else the subject."""
     values = (find_claim(claims, each) for each in (name, "email", "sub"))
     return next(value for value in values if isinstance(value, str) and value and value.isprintable())

@@ -25,14 +25,16 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
 TIMEOUT_S = 20.0
-"""For all requests of one step of a login."""
+"""Total timeout for all requests in one step of a login."""
 REMEMBER_S = 60.0
-"""Anybody can begin a login, which must not cost the provider a request each time."""
+"""How long discovery metadata is cached. Anybody can start a login, which must not cause a request to the provider each
+time.
+"""
 MAX_ANSWER_BYTES = 1024 * 1024
 
 
 class Metadata(Struct, frozen=True, kw_only=True):
-    """What a provider says about itself (OpenID Connect Discovery 1.0, section 3; RFC 9207)."""
+    """A provider's discovery metadata (OpenID Connect Discovery 1.0, section 3; RFC 9207)."""
 
     issuer: str
     authorization_endpoint: str
@@ -59,10 +61,10 @@ class _Error(Struct, frozen=True):
 
 
 class Providers:
-    """Asks providers.
+    """An HTTP client for OpenID Connect providers.
 
-    The methods raise Conflict if a provider cannot be reached, or does not fit its settings. Unavailable would send
-    clients to the next node with a code that may be spent.
+    The methods raise Conflict if a provider is unreachable or does not match its settings. They do not raise
+    Unavailable, which would make clients retry on the next node with a code that may already be spent.
     """
 
     def __init__(self, deps: Deps) -> None:
@@ -87,9 +89,9 @@ class Providers:
         return metadata
 
     async def redeem(self, provider: LoginProvider, flow: Flow, *, code: str, issuer: str | None) -> Claims:
-        """Return the validated claims of the person to whom the provider gave `code`.
+        """Exchange the authorization `code` for an ID token, and return the user's validated claims.
 
-        `issuer`: the parameter `iss` that came with the code. Raises AuthenticationFailed.
+        `issuer` is the `iss` parameter that came with the code. Raises AuthenticationFailed.
         """
         metadata = await self.discover(provider)
         if issuer != provider.issuer and (issuer or metadata.authorization_response_iss_parameter_supported):
@@ -103,7 +105,7 @@ class Providers:
         fields, headers = _make_client_login(provider.client_id, self._read_secret(provider), metadata)
         async with self._connect(provider) as http:
             tokens = await _fetch(http, metadata.token_endpoint, _Tokens, form=form | fields, headers=headers)
-            # Never cached: logins are rare, and so a new key holds at once, and a withdrawn one no longer.
+            # Never cache the keys. Logins are rare, and this way key additions and withdrawals take effect immediately.
             keys = (await _fetch(http, metadata.jwks_uri, _KeySet)).keys
             if not keys:
                 raise Conflict(
@@ -136,7 +138,7 @@ class Providers:
 
     @asynccontextmanager
     async def _connect(self, provider: LoginProvider) -> AsyncIterator[httpx2.AsyncClient]:
-        """Yield a client that follows no redirects, which would take the secret along."""
+        """Yield an HTTP client that follows no redirects, since they could leak the client secret."""
         with trio.move_on_after(TIMEOUT_S):
             async with self._deps.urls.client(timeout_s=TIMEOUT_S) as http:
                 yield http
@@ -163,7 +165,7 @@ async def _fetch(
     form: dict[str, str] | None = None,
     headers: dict[str, str] | None = None,
 ) -> T:
-    """Return the JSON at `url`; with a `form`, the answer to its POST. Raises AuthenticationFailed, Conflict."""
+    """GET `url`, or POST `form` to it, and decode the JSON response. Raises AuthenticationFailed or Conflict."""
     method, headers = "GET" if form is None else "POST", {"Accept": "application/json", **(headers or {})}
     try:
         async with http.stream(method, url, data=form, headers=headers) as answer:
@@ -183,7 +185,7 @@ async def _fetch(
 
 
 async def _read_body(url: str, answer: httpx2.Response) -> bytearray:
-    """Raises Conflict if the body is too long."""
+    """Read a response body. Raises Conflict if it is too long."""
     body, too_long = bytearray(), Conflict(f"{url} responded with more than {MAX_ANSWER_BYTES} bytes")
     if int(answer.headers.get("Content-Length", 0)) > MAX_ANSWER_BYTES:
         raise too_long

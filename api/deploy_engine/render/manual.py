@@ -1,4 +1,4 @@
-"""Reapplies the manual changes of a service to its new render, as Helm's three-way merge does."""
+"""Reapplies a service's manual changes to its newly rendered spec, like Helm's three-way merge."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ W = TypeVar("W", bound=WorkloadSpec)
 
 
 def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path] = ()) -> W:
-    """Return `rendered` with the changes that lead from `applied`, the previous render, to `live`.
+    """Return `rendered` plus the manual changes: the diff from `applied`, the previous render, to `live`.
 
-    Manual changes of the `named` fields are dropped, because the user has just set these. The result follows the newest
-    versions of its secrets and config files.
+    Manual changes to the `named` fields are dropped, because the user has just set those fields. The result uses the
+    newest versions of its secrets and config files.
     """
     present = normalize(live)
 
@@ -35,7 +35,7 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     merged: Any = apply_changes(normalize(rendered), normalize(applied), present, is_kept)
     if isinstance(applied, AppSpec) and isinstance(live, AppSpec):
         merged = _keep_routed_ports(_keep_manual_guards(merged, applied, live), live)
-    # In the running order of mounts and ports, because another order would replace the containers.
+    # Keep the running order of mounts and ports, because a different order would replace the containers.
     ordered: W = apply_changes(present, present, merged, lambda *_: True)
     # A digest that has changed since the last render, as by an automatic image update, is a manual change, too.
     running, previous = map_tags(live), map_tags(applied)
@@ -50,7 +50,7 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
 
 
 def keep_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
-    """Return `spec` with the versions of secrets and config files that `live` has, except for the `renewed` ones."""
+    """Return `spec` with the secret and config versions that `live` uses, except for the `renewed` ones."""
     running = {(table, mount.name): mount for table in FIELDS for mount in list_data_mounts(live, table)}
 
     def pin(table: str, mount: DataMount) -> DataMount:
@@ -63,14 +63,17 @@ def keep_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -
 
 
 def _keep_manual_guards(spec: AppSpec, applied: AppSpec, live: AppSpec) -> AppSpec:
-    """A new route must not expose the requests that a manually guarded route has served."""
+    """Copy manually added access guards to new routes that take over their requests, so that nothing is exposed."""
     manual = {route.key: route for route in live.routes if route not in applied.routes}
     routes = [each if each in live.routes else inherit_guards(each, find_serving(manual, each)) for each in spec.routes]
     return replace(spec, routes=routes)
 
 
 def _keep_routed_ports(spec: AppSpec, live: AppSpec) -> AppSpec:
-    """A manually added route may rely on a port that a setting has added, or on there being only one."""
+    """Keep the ports that the service's remaining routes rely on.
+
+    A manually added route may rely on a port that a setting added, or on the app having only one port.
+    """
     kept = [route for route in spec.routes if route in live.routes and route.redirect is None]
     needed = replace(live, routes=kept).routed_ports - {port.container_port for port in spec.ports}
     spec = replace(spec, ports=[*spec.ports, *(port for port in live.ports if port.container_port in needed)])

@@ -1,4 +1,4 @@
-"""Gives a container the password of each added database that its fields refer to."""
+"""Mounts the password of each add-on database into the containers whose specs refer to it."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ from consensus.queries.data_uses import list_data_mounts
 
 
 def mount_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
-    """Return `wanted` with a mount for each reference to a password.
+    """Return `wanted` with a secret mount for each reference to a database password.
 
-    A removed database keeps its password, and a source whose files cannot be read again may still refer to it.
+    Removed databases are included, because they keep their passwords, and a stored source whose files cannot be reread
+    may still refer to them.
     """
     mounts = list(map(mount_password, sorted({*settings.databases, *settings.retained_images})))
 
@@ -35,7 +36,10 @@ def mount_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
 
 
 def refuse_copied_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
-    """Refuse the secrets and config files that contain a password. A copy would not follow its changes."""
+    """Add an error note for each secret or config file that embeds a database password.
+
+    Such a copy would not be updated when the password changes.
+    """
     refusals = [
         Note(name, f"cannot contain the password of database {database}; pass it in a variable", refused=True)
         for name, content in {**wanted.secrets, **wanted.configs}.items()
@@ -56,7 +60,7 @@ def may_wait_for(spec: AppSpec | JobSpec, database: str) -> bool:
 
 
 def wait_for_databases(wanted: Wanted, settings: StackSettings, absent: Collection[str]) -> Wanted:
-    """Start the other services that have a database's password after it, as its clients do."""
+    """Make the other services that use a database's password start after the database, as its clients do."""
 
     def convert(spec: Any) -> Any:
         if spec.name in settings.databases:

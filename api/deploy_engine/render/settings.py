@@ -1,4 +1,4 @@
-"""Applies the settings of services to specs, whichever format has described them."""
+"""Applies a stack's per-service settings to its specs, regardless of the file format that they came from."""
 
 from __future__ import annotations
 
@@ -40,9 +40,10 @@ _SERVER_IMAGES = re.compile(f"{POSTGRES_IMAGES.pattern}|mysql|mariadb|redis|valk
 
 
 class ServiceSpecs:
-    """The specs of `wanted`, to which `settings` are applied in steps. Each step records in `hidden` what it replaces.
+    """A mutable copy of the specs in `wanted`, to which `settings` are applied step by step.
 
-    `keeps_hidden`: whether `settings` have the record of earlier steps.
+    Each step records the file values that it overrides in `hidden`. `keeps_hidden` says whether `settings` already has
+    that record from earlier steps.
     """
 
     def __init__(self, stack: str, wanted: Wanted, settings: StackSettings, *, keeps_hidden: bool = False) -> None:
@@ -58,7 +59,7 @@ class ServiceSpecs:
         self._owners = self._map_owners()
 
     def _map_owners(self) -> dict[str, str]:
-        """A service that shares another one's network is a sidecar of that one."""
+        """Map each sidecar to its main service. A service that shares another's network is that service's sidecar."""
         return {side.name: name for name, spec in self.specs.items() for side in spec.sidecars}
 
     @property
@@ -67,7 +68,7 @@ class ServiceSpecs:
 
     @property
     def settings(self) -> StackSettings:
-        """The settings with the record of what they have replaced so far."""
+        """The settings, with the record of the file values that they have overridden so far."""
         return replace(self._settings, hidden=self.hidden).compact()
 
     @cached_property
@@ -78,7 +79,7 @@ class ServiceSpecs:
         return name in self.specs or name in self._owners
 
     def finish(self) -> Wanted:
-        """Return the objects, with `settings`."""
+        """Return the resulting objects, including `settings`."""
         return replace(
             self._wanted,
             apps=self.apps,
@@ -91,7 +92,7 @@ class ServiceSpecs:
         )
 
     def add_services(self, labels: Mapping[str, str]) -> None:
-        """Create the added services that have specs of their own, with their volumes."""
+        """Create the services that the settings add with their own specs, and their volumes."""
         # An added service that names a built image runs the same build as the source's service.
         digests = {tag: found for spec in self.specs.values() for tag, found in map_tags(spec).items() if found.digest}
         for name, each in sorted(self._settings.services.items()):
@@ -101,7 +102,7 @@ class ServiceSpecs:
     def _add_service(self, name: str, spec: AppSpec, labels: Mapping[str, str]) -> None:
         if isinstance(own := self.specs.get(name), AppSpec):
             self._note_hidden(name, "the added service")
-            # The files' routes may have guards.
+            # Keep the files' routes, because they may have access guards.
             known = {port.container_port for port in spec.ports}
             spec = replace(spec, routes=own.routes, ports=[*spec.ports, *map(Port, sorted(own.routed_ports - known))])
         labels = {**spec.labels, **labels, STACK_LABEL: self._stack}
@@ -117,7 +118,10 @@ class ServiceSpecs:
                 )
 
     def add_fields(self, *, is_whole: bool) -> None:
-        """Apply the patches. For a whole stack, also create the extensions, and warn about unused settings."""
+        """Apply the field patches.
+
+        For a whole stack, also create the services that extend others, and warn about unused settings.
+        """
         mounted = {each.name for spec in self.specs.values() for each in spec.all_volumes}
         services = sorted(self._settings.services.items())
         for name, each in services:
@@ -152,7 +156,10 @@ class ServiceSpecs:
             self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
 
     def list_orphans(self) -> Iterator[Unapplied]:
-        """Yield the extensions and volumes whose services are gone. Before the first deploy, these are yet to come."""
+        """Yield the extending services and volume settings whose service no longer exists.
+
+        Yields nothing before the first deploy, when the services have yet to be created.
+        """
         if not self.specs.keys() - self._settings.added_services:
             return
         mounted = {mount.name for spec in self.specs.values() for mount in spec.all_volumes}
@@ -166,7 +173,9 @@ class ServiceSpecs:
                 yield from (Unapplied(kind="volume", service=name, name=it) for it in sorted(volumes - mounted))
 
     def add_routes(self) -> None:
-        """Add the saved routes. They inherit the guards of the routes whose requests they take over."""
+        """Add the routes from the settings. Each inherits the access guards of the route whose requests it takes
+        over.
+        """
         apps = self.apps
         given = {route.key: route for spec in apps.values() for route in spec.routes}
         saved = {name: each.routes for name, each in self._settings.services.items()}
@@ -190,19 +199,21 @@ class ServiceSpecs:
             known = {port.container_port for port in spec.ports if port.protocol == "tcp"}
             ports = sorted({each.port for each in saved.get(name, ()) if isinstance(each.port, int)} - known)
             if ports and len(known) == 1:
-                # With a second port, routes must name theirs.
+                # Once there is a second port, each route must name its port.
                 unnamed = {each.key: each for each in routes if each.port is None and each.redirect is None}
                 replaced += [each for key, each in unnamed.items() if key not in active and each == given[key]]
                 routes = [replace(each, port=min(known)) if each.key in unnamed else each for each in routes]
             if routes != spec.routes or ports:
                 self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
             self._hide(name, routes=tuple(replaced), added_ports=tuple(ports))
-        # The outer paths first, because the inner ones inherit their guards.
+        # Process shorter paths first, because longer ones inherit their guards.
         for route in sorted(orphans.values(), key=lambda each: len(each.path)):
             self._keep_guarded(route)
 
     def _keep_guarded(self, orphan: HttpRoute) -> None:
-        """Keep the guards of a saved path whose service is gone, if a route for a shorter path would now serve it."""
+        """Keep the access guards of a saved route whose service is gone, if a shorter path's route would now serve
+        it.
+        """
         owners = {route.key: name for name, spec in self.apps.items() for route in spec.routes}
         serving = find_serving({route.key: route for spec in self.apps.values() for route in spec.routes}, orphan)
         if serving is None or serving.redirect is not None or not (missing := list_missing_guards(serving, orphan)):
@@ -216,14 +227,16 @@ class ServiceSpecs:
         self.notes.append(Note(spec.name, f"{name_route(orphan)} keeps its guards: {', '.join(missing)}"))
 
     def list_unserved_domains(self) -> Iterator[Unapplied]:
-        """Yield the saved domains that no service serves."""
+        """Yield the domains in the settings that no service serves."""
         served = {route.key for spec in self.apps.values() for route in spec.routes}
         for name, each in self._settings.services.items():
             lost = (route for route in each.routes if route.key not in served)
             yield from (Unapplied(kind="domain", service=name, name=name_route(route)) for route in lost)
 
     def add_values(self, absent_databases: Collection[str]) -> None:
-        """Add the variables, limits and replica counts, and the URLs of the added databases that are not absent."""
+        """Add the variables, resource limits and replica counts, and the URLs of the add-on databases that are
+        present.
+        """
         for name in filter(self.has_service, sorted(self._settings.services)):
             self._add_variables(name)
             self._add_resources(name)
@@ -233,7 +246,7 @@ class ServiceSpecs:
             self._repeat_removals(name)
 
     def _repeat_removals(self, name: str) -> None:
-        """Apply a patch's removals to what the render has added since. `add_routes` has decided on the routes."""
+        """Reapply a patch's removals to the values that rendering has added since. Routes are left to `add_routes`."""
         own = self._settings.services[name]
         saved = {("secrets", name_variable_mount(key)) for key in own.variables}
         entries = (each for each in own.patch if each.path[1:] and each.path[0] != "routes" and each.path not in saved)
@@ -287,7 +300,9 @@ class ServiceSpecs:
                     self._hide(name, connections={**connections, database: self._connect(name, database, added)})
 
     def _find_clients(self, added: AddedDatabase) -> set[str]:
-        """Return the services that the database was added for, their extensions, and the migrations they wait for."""
+        """Return a database's clients: its services, the services that extend them, and the migrations they wait
+        for.
+        """
         others, found = self.specs.keys() - self._settings.databases.keys(), set[str]()
         if added.services is None:
             unvisited = [name for name in others if not _is_database_server(self.specs[name])]
@@ -394,7 +409,7 @@ def without_variables(container: Any, names: Collection[str]) -> Any:
 
 
 def map_generated_secrets(settings: StackSettings) -> dict[str, str]:
-    """Return the values of the secrets that a render may generate for `settings`, by the secrets' names."""
+    """Return the values of the secrets that rendering may generate from `settings`, by secret name."""
     secrets = {mount_variable(name).name: value for name, value in name_references(settings.secret_variables).items()}
     for service in settings.services:
         secrets |= {

@@ -1,4 +1,4 @@
-"""Renders a stack from its source and its settings."""
+"""Renders a stack's desired objects from its source (the objects that its files describe) and its settings."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ NO_FILES = "the cluster cannot read the stack's files again; --service sets a va
 
 
 class Source(Struct, frozen=True, kw_only=True):
-    """A stack's objects as its files describe them. Secret variables are references, and are not mounted yet.
+    """A stack's objects as its files describe them. Secret variables are still unmounted references.
 
     Attributes:
-        variables: the stack variables that the files were read with.
-        labels: those of the stack's members; None for a part of a stack, such as a chart's hook, which gets no added
-            services.
-        bound: the references whose secrets exist, because an earlier deploy has stored the source.
-        frozen: those of them whose secrets keep their values.
+        variables: the stack variables with which the files were interpolated.
+        labels: the labels of the stack's objects. None for a partial deploy, such as a Helm hook, which gets no
+            services from the settings.
+        bound: the references whose secrets already exist, because an earlier deploy stored this source.
+        frozen: the subset of `bound` whose secrets keep their current values.
     """
 
     objects: Wanted
@@ -43,11 +43,12 @@ class Rendered(Struct, frozen=True, kw_only=True):
     """The result of `render`.
 
     Attributes:
-        settings: with the record of what each one has replaced, in `hidden`. The objects have them, too.
-        base: the source's objects with the present stack variables, and without the settings of services.
+        settings: the settings, with the file values that they override recorded in `hidden`. `objects` includes them
+            too.
+        base: the source's objects with the current stack variables, but without the per-service settings.
         derived: the secrets and config files whose content depends on a variable.
-        deferred: by stack variable, why it takes full effect only with the next deploy of the files.
-        unused: the objects' warnings about the settings of services that are gone.
+        deferred: for each such stack variable, why it takes full effect only with the next deploy of the files.
+        unused: the warnings in `objects` about settings for services that no longer exist.
     """
 
     objects: Wanted
@@ -60,7 +61,10 @@ class Rendered(Struct, frozen=True, kw_only=True):
 
 
 def load_source(stack: str, stored: StoredSource) -> Source:
-    """Return a stored source as the input of `render`. It has no volumes, policies or contents, which exist already."""
+    """Convert a stored source into the input of `render`.
+
+    The result has no volumes, policies, secrets or configs, because those already exist.
+    """
     objects = Wanted(
         apps=stored.apps,
         jobs=stored.jobs,
@@ -89,12 +93,13 @@ def render(
     readings: Readings | None = None,
     absent_databases: Collection[str] = (),
 ) -> Rendered:
-    """Return the objects of a stack. Raises TooLarge.
+    """Render a stack's desired objects from its source and settings. Raises `TooLarge`.
 
     Args:
-        secret_values: by the names of their references.
-        readings: of the stored files; None if they cannot be read, or if no stack variable has changed.
-        absent_databases: the added databases whose URL no service gets, because a partial deploy does not create them.
+        secret_values: the values of the secret variables, by reference name.
+        readings: the stored files, parsed with the old and the current variables. None if they cannot be read, or if no
+            stack variable has changed.
+        absent_databases: the add-on databases whose URL no service gets, because a partial deploy does not create them.
     """
     base, derived, deferred = _interpolate(source, settings, readings)
     specs = ServiceSpecs(stack, base, settings)
@@ -127,7 +132,7 @@ def render(
 def _interpolate(
     source: Source, settings: StackSettings, readings: Readings | None
 ) -> tuple[Wanted, set[str], dict[str, str]]:
-    """Return the fields `base`, `derived` and `deferred` of `Rendered`."""
+    """Apply the current stack variables to the source. Return `base`, `derived` and `deferred` for `Rendered`."""
     old, new = source.variables, settings.file_variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     # Most files never name a database's variables, so these do not count as pending.

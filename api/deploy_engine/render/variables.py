@@ -1,8 +1,9 @@
 """Applies changed stack variables to objects that a client has already interpolated.
 
-Clients read more than they send, so the stored files alone do not reproduce a source. They are therefore read twice,
-with the original and the present variables. The difference is applied wherever the source agrees with the original
-reading. Whatever the client added stays: built images, folders, its own paths and its flags.
+Clients read more files than they send, so the stored files alone cannot reproduce the deployed objects. The stored
+files are therefore parsed twice, with the original and with the current variables. The difference is applied wherever
+the deployed objects agree with the first parse. Everything that the client added is preserved: built images, folders,
+its own paths and its flags.
 """
 
 from __future__ import annotations
@@ -25,13 +26,13 @@ W = TypeVar("W", AppSpec, JobSpec)
 
 
 class Readings(Struct, frozen=True, kw_only=True):
-    """The objects of a stack's files with the variables of their deploy, and with the present ones.
+    """A stack's stored files, parsed once with the variables of their deploy and once with the current variables.
 
     Attributes:
-        deferred: by variable, why it takes full effect only with the next deploy of the files.
+        deferred: for each such variable, why it takes full effect only with the next deploy of the files.
         in_builds: the secret variables that are build arguments, so that a new value needs a new image.
         interpreted: the secret variables whose values were filled in while the files were loaded.
-        services: those that the files define with both sets of variables, even if a reading has refused them.
+        services: the services that the files define with both sets of variables, even if a parse rejected them.
     """
 
     original: Wanted
@@ -43,7 +44,10 @@ class Readings(Struct, frozen=True, kw_only=True):
 
 
 def apply_variables(base: Wanted, readings: Readings) -> tuple[Wanted, list[str]]:
-    """Return `base` as if it had been read with the present variables, and the objects for which that is not known."""
+    """Return `base` as if it had been interpolated with the current variables.
+
+    Also return the names of the objects for which the result is unknown because of a merge conflict.
+    """
     old, new, conflicts = readings.original, readings.present, set[str]()
 
     def accepts(path: Path, is_conflict: bool) -> bool:
@@ -55,7 +59,7 @@ def apply_variables(base: Wanted, readings: Readings) -> tuple[Wanted, list[str]
         return apply_changes(dict(own), dict(before), dict(after), accepts)
 
     def merge_specs(own: Mapping[str, W], before: Mapping[str, W], after: Mapping[str, W]) -> dict[str, W]:
-        # A reading refuses a service whose image is an unset variable.
+        # A service whose image is an unset variable is missing from that parse.
         specs = {**own, **{name: after[name] for name in sorted(readings.services & after.keys() - {*own, *before})}}
         for name in own.keys() & before.keys() & after.keys():
             if before[name] != after[name]:

@@ -1,4 +1,4 @@
-"""Adapts a template's project to its images, to the cluster and to the user's choices."""
+"""Adapts the compose project of an app catalog template to its images, the cluster and the user's choices."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ def adapt(
     record: Record,
     is_new: bool,
 ) -> Record:
-    """Change `layout`, whose objects are `wanted`, and return `record` with the choices that updates must repeat.
+    """Adapt `layout` in place, and return `record` with the choices that later updates must repeat.
 
-    Where the data goes is decided only while the stack `is_new`, with no apps and no volumes.
-    Raises ApiError and BrokenTemplate.
+    `wanted` holds the objects that `layout` describes. Data placement is decided only if the stack `is_new`, with no
+    apps and no volumes. Raises ApiError or BrokenTemplate.
     """
-    # A node of an earlier version would drop the choices from the record, and undo them with its next update.
+    # A node with an earlier version would drop the choices from the record, and undo them in its next update.
     can_record = state.feature_level >= ADAPTED_TEMPLATES
     if (body.ports or body.durable_responses) and not can_record:
         raise translate_refusal(refuse_level(state.feature_level, ADAPTED_TEMPLATES))
@@ -63,9 +63,11 @@ def adapt(
     if protect:
         add_volume_default(layout, wanted, "copies", "2")
     elif protect is False and record.pooled and not has_replicas(state, stack):
-        # Without a number, the cluster would add replicas later. With it, a deploy would delete existing ones.
+        # Without an explicit count, the cluster would add replicas later. With one, a deploy would delete existing
+        # replicas.
         add_volume_default(layout, wanted, "copies", "1")
-    # Also on one node, so that a later replica is synchronous without a restart, and backups keep their format.
+    # Do this even on a single node, so that a later replica is synchronous without a restart, and backups keep their
+    # format.
     if protect or (protect is None and record.pooled):
         in_volumes = (name for name, each in storage.items() if each.volume)
         managed = (name for name, app in images.running.items() if app.database)

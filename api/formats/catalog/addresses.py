@@ -1,6 +1,6 @@
 """Adapts the addresses in a Dokploy template to the user's domain and to HTTPS.
 
-Dokploy generates a subdomain of its own and serves it over plain HTTP, and templates rely on both.
+Dokploy generates its own subdomain and serves it over plain HTTP, and its templates rely on both.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ _SECURE = {"http": "https", "https": "https", "ws": "wss", "wss": "wss"}
 
 
 def move_hosts(layout: Layout, values: Values) -> None:
-    """Move routes such as ``web-DOMAIN`` and ``web.yourdomain.com``, which may be a stranger's, below the domain."""
+    """Move routes such as ``web-DOMAIN`` and ``web.yourdomain.com`` under the user's domain.
+
+    Such hosts may belong to someone else.
+    """
     hosts = dict.fromkeys(host for host, _ in layout.routes)
     taken, moves = {*hosts, *values.hosts}, {}
     chosen = {*values.hosts, *(values.plain.get(name) for name in values.variables)}
@@ -56,7 +59,7 @@ def move_hosts(layout: Layout, values: Values) -> None:
 
 
 def require_https(layout: Layout, values: Values) -> None:
-    """Make the stack's public URLs HTTPS, without the container's port. Browsers block mixed content."""
+    """Rewrite the stack's public URLs to HTTPS without the container's port, since browsers block mixed content."""
     variables, allowance = dict(layout.variables), Allowance("variables")
     hosts = {*values.hosts, *(host for host, _ in layout.routes)}
 
@@ -74,7 +77,7 @@ def require_https(layout: Layout, values: Values) -> None:
         scheme, host, port = resolve(found["scheme"]), resolve(found["host"]), resolve(found["port"] or "")[1:]
         if scheme not in _SECURE or host.partition("/")[0] not in hosts:
             return found[0]
-        # Any other port is not served by the route, and a published one works as it is.
+        # Leave other ports alone: the route does not serve them, and a published port works unchanged.
         if found["port"] and (port in published or port not in ("80", layout.routes.get((host, "")))):
             return found[0]
         return f"{found['scheme'] if scheme == _SECURE[scheme] else _SECURE[scheme]}://{found['host']}"

@@ -1,4 +1,4 @@
-"""The backup schedules of a template's volumes, and what the plan says of them. Pure."""
+"""Plans the backup schedules for the volumes of an app catalog template, and describes them. Does no I/O."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from consensus.store.state import State
 
 
 class BackupPlan(Struct):
-    """`operations` create the missing schedules, and are by their titles."""
+    """The planned backups. `operations` holds the requests that create missing schedules, keyed by title."""
 
     operations: dict[str, Operation] = {}
     sentences: list[str] = []
@@ -35,7 +35,10 @@ def plan_backups(
     storage: Mapping[str, Storage],
     backups: TemplateBackups | None,
 ) -> BackupPlan:
-    """Give each volume without a schedule one, and change no other. Retention deletes only a schedule's own backups."""
+    """Plan a backup schedule for each volume that has none, leaving existing schedules unchanged.
+
+    Retention deletes only a schedule's own backups.
+    """
     plan, has_schedules = BackupPlan(), False
     for name, volume in volumes.items():
         schedules: list[BackupSpec | ScheduleBody]
@@ -87,7 +90,10 @@ def plan_backups(
 
 
 def _describe_policy(state: State, stack: str, volumes: Collection[str], *, has_schedules: bool) -> str:
-    """Say whether the cluster's backup policy covers the application; "" during an upgrade, when it can have none."""
+    """Describe whether the cluster's backup policy covers the application.
+
+    Returns "" during an upgrade, when the cluster cannot have a policy yet.
+    """
     if state.feature_level < ADAPTED_TEMPLATES:
         return ""
     schedule, reason = get_schedule(state, stack), explain_suspension(state)
@@ -103,13 +109,13 @@ def _describe_policy(state: State, stack: str, volumes: Collection[str], *, has_
 
 
 def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, Storage]) -> Dump | None:
-    """Return the dump of the volume's database; None if its files are the right backup."""
+    """Return the dump settings for the volume's database, or None if a file backup is the right choice."""
     if volume.database and volume.is_pooled:
         return None
-    # A one-time job may mount the data, too, but has no server to ask.
+    # Check long-running apps first: a one-time job may also mount the data, but has no server to dump from.
     for app in sorted(volume.users, key=lambda app: volume.users[app].restart.policy != "always"):
         found = storage[app]
-        # A dump also has the data that a wrong mount has left outside the volume.
+        # A dump also captures data that a wrong mount has left outside the volume.
         if found.server and found.server.preset and name == (found.stray.name if found.stray else found.volume):
             return Dump(app=app, preset=found.server.preset)
     return None

@@ -1,4 +1,4 @@
-"""Finds the domains, URLs and placeholders in a template's project that will not work as they are. Pure."""
+"""Finds the domains, URLs and placeholders in an app catalog template that will not work unchanged."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _EXAMPLE_HOST = re.compile(r"(?:\A|://)((?:[\w-]++\.){0,8}example\.(?:com|org|ne
 
 
 def list_problems(wanted: Wanted, values: Values, hints: Mapping[str, str]) -> list[str]:
-    """Return a warning for each problem. `hints` say how to move a route, by its host."""
+    """Return a warning for each problem. `hints` maps a route's host to advice on how to move it."""
     routes = [route for app in wanted.apps.values() for route in app.routes]
     routed = {route.domain for route in routes}
     problems = [
@@ -40,7 +40,7 @@ def list_problems(wanted: Wanted, values: Values, hints: Mapping[str, str]) -> l
 
 
 def _check_variable(text: str, values: Values, routed: set[str]) -> Iterator[str]:
-    """The messages omit the value, which may be a password."""
+    """Yield the problems with a variable's value. The messages omit the value, which may be a password."""
     yield from _check_urls(text, values.domain, routed)
     if text in values.hosts and text not in routed and text != values.domain:
         yield f"{text} has no route"

@@ -1,4 +1,7 @@
-"""Reads a template of Coolify: a compose file with a header of comments, and variables whose names generate values.
+"""Converts a Coolify template into a compose project for the app catalog.
+
+A Coolify template is a compose file with a comment header, and with magic variables whose names request generated
+values.
 
 Source: ``bootstrap/helpers/{parsers,shared,services,docker}.php`` in coollabsio/coolify.
 """
@@ -26,7 +29,7 @@ from consensus.model.expansion import spend
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
 _SYMBOLS = LETTERS + "!#%*+-=?^_~"
-"""Coolify's has more, such as quotes, which break the commands that templates put passwords in."""
+"""Coolify's alphabet has more symbols, such as quotes, which break the commands that templates put passwords in."""
 _SECRETS: Mapping[str, Callable[[], str]] = {
     **{f"BASE64_{size}": partial(make_text, size) for size in (32, 64, 128)},
     **{f"REALBASE64_{size}": partial(make_base64, size) for size in (32, 64, 128)},
@@ -38,10 +41,10 @@ _SECRETS: Mapping[str, Callable[[], str]] = {
     "BASE64": partial(make_text, 32),
     "REALBASE64": partial(make_base64, 32),
 }
-"""By the word after ``SERVICE_``; the longer words first. ``BASE64`` means letters and digits."""
+"""Secret generators, keyed by the word after ``SERVICE_``, longer words first. ``BASE64`` means letters and digits."""
 _ROLES = {"SUPABASEANON": "anon", "SUPABASESERVICE": "service_role"}
 _KEEPS_PATH = ("appwrite", "appwrite-console", "appwrite-realtime")
-"""The services that get the whole path of their routes. Coolify has this list, too."""
+"""The services whose routes do not strip the path prefix. Coolify has the same list."""
 _ENDPOINTS = {
     "minio": (("MINIO_BROWSER_REDIRECT_URL", "CONSOLE", "9001"), ("MINIO_SERVER_URL", "MINIO", "9000")),
     "logto": (("LOGTO_ENDPOINT", "LOGTO", "3001"), ("LOGTO_ADMIN_ENDPOINT", "ADMIN", "3002")),
@@ -51,7 +54,9 @@ _ENDPOINTS = {
         ("GARAGE_ADMIN_URL", "ADMIN", "3903"),
     ),
 }
-"""By image, the routes that Coolify adds if a template uses all their variables: variable, domain name and port."""
+"""The routes that Coolify adds for an image if a template uses all their variables, as (variable, domain name,
+port).
+"""
 _CHECKED_PORT = re.compile(r"http://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)")
 
 
@@ -76,10 +81,10 @@ def describe(text: str) -> About:
 
 
 def lay_out(name: str, text: str, values: Values) -> Layout:
-    """Return the project of the file `name`. Raises BrokenTemplate."""
+    """Convert the template file `name`, with contents `text`, into a compose project. Raises BrokenTemplate."""
     layout = Layout(name, text, merges_lists=True)
     for key, service in layout.services.items():
-        # It only hides the service from Coolify's status.
+        # This key only hides the service from Coolify's status.
         service.pop("exclude_from_hc", None)
         service.setdefault("restart", "unless-stopped")
         service.setdefault("env_file", ".env")
@@ -110,10 +115,10 @@ def _read_header(text: str) -> dict[str, str]:
 
 
 def _lay_out_mount(layout: Layout, mount: Any) -> Any:
-    """Return a mount as compose has it. Its file or its volume is added to `layout`."""
+    """Convert a mount to standard compose syntax, adding its file or volume to `layout`."""
     source, target, mode = split_mount(mount)
     if isinstance(mount, dict) and mount.get("content") is not None:
-        # Coolify writes a file with an absolute path to the server. Here it stays in the project.
+        # Coolify writes a file with an absolute path to the server. Here, the file stays inside the project.
         source = layout.add_file(source, str(mount["content"]), is_executable=True)
     elif re.fullmatch(r"\w[\w./-]*|\$\{COOLIFY_VOLUME_\w+\}", source):
         if source not in layout.volumes:
@@ -131,8 +136,8 @@ def _add_routes(
     endpoints: list[_Endpoint],
     usual_port: str,
 ) -> dict[str, str]:
-    """Add a route for each variable of a domain that a service sets. Returns the domains with their paths, by name."""
-    # The app itself has the port of the header. Other services may name its variable only to learn the address.
+    """Add a route for each domain variable that a service declares. Return the domains with their paths, by name."""
+    # The main app uses the header's port. Other services may declare its variable only to learn its address.
     declared.sort(key=lambda each: (not each[1]["port"], each[1]["port"] != usual_port))
     fitting = (domain for _, domain, _ in declared if domain["port"] in (usual_port, None) or not usual_port)
     main = next(map(_name_domain, (*fitting, *(each[1] for each in declared))), "")
@@ -145,7 +150,7 @@ def _add_routes(
             port = domain["port"] or known_ports.get((service, name))
             is_main, strips = name == main, service not in _KEEPS_PATH
             port = port or _find_own_port(layout, service, usual_port, is_main=is_main)
-            # For an image that cannot be read. The port in the header is that of the main service.
+            # A fallback for an image that cannot be read. The header's port belongs to the main service.
             checked = [] if is_main else _CHECKED_PORT.findall(str(layout.services[service].get("healthcheck")))
             likely = checked[0] if checked and usual_port not in checked else usual_port
             layout.add_route(
@@ -164,7 +169,7 @@ def _add_routes(
 
 
 def _find_own_port(layout: Layout, service: str, usual_port: str, *, is_main: bool) -> str:
-    """Return the port that the service itself names for a domain without one; "" leaves it to the image."""
+    """Return the service's own port for a domain that specifies none, or "" to use the image's port."""
     exposed = [str(each).partition("/")[0] for each in layout.list_items(service, "expose")]
     # A setting may have moved the app from the image's port to the header's.
     if is_main and usual_port and (exposed or usual_port in re.findall(r"\w+", str(layout.services[service]))):
@@ -183,7 +188,7 @@ def _list_endpoints(layout: Layout, used: Container[str]) -> Iterator[_Endpoint]
 def _add_endpoints(
     layout: Layout, values: Values, endpoints: list[_Endpoint], addresses: dict[str, str]
 ) -> dict[str, str]:
-    """Add the routes of `endpoints`, and their domains to `addresses`. Returns their URLs, by variable."""
+    """Add the routes of `endpoints`, and add their domains to `addresses`. Return their URLs by variable."""
     if endpoints and not values.offer_domain():
         layout.warnings.append(f"{endpoints[0].service} has no route: `--domain` gives it one")
         return {}
@@ -200,7 +205,10 @@ def _add_endpoints(
 
 
 def _take_declarations(layout: Layout) -> Iterator[tuple[str, re.Match[str], str]]:
-    """Yield each service that sets the variable of a domain, that variable and the path. It gets the address."""
+    """Yield (service, variable match, path) for each domain variable that a service declares.
+
+    The service's environment is also changed so that the variable receives the address.
+    """
     for name, service in layout.services.items():
         pairs = dict(list_pairs(service.get("environment"), f"services.{name}.environment"))
         for key, value in list(pairs.items()):
@@ -222,9 +230,9 @@ def _name_host(values: Values, name: str, is_main: bool) -> str:
 
 
 def _find_uses(layout: Layout) -> tuple[dict[str, str | None], set[str]]:
-    """Return the default of each variable, which holds wherever it is used, and the required variables.
+    """Return each variable's default, which applies wherever it is used, and the set of required variables.
 
-    The default is None if compose has to find it.
+    A default is None if compose interpolation has to determine it.
     """
     defaults: dict[str, str | None] = {}
     required: set[str] = set()
@@ -234,7 +242,7 @@ def _find_uses(layout: Layout) -> tuple[dict[str, str | None], set[str]]:
             name, is_whole = braced or bare, word.endswith("}")
             if operator == "?":
                 required.add(name)
-                # A sentence is compose's message, and a single word Coolify's suggestion.
+                # Treat a sentence as compose's error message, and a single word as Coolify's suggested value.
                 word = "" if " " in word.strip() else word
             if operator in ("-", "+") and not (operator == "-" and is_whole and "{" not in word):
                 defaults[name] = defaults.get(name) or None
@@ -251,7 +259,7 @@ def _find_uses(layout: Layout) -> tuple[dict[str, str | None], set[str]]:
 
 
 def _generate(variable: str, layout: Layout, values: Values) -> str | None:
-    """Return the text for a variable such as ``SERVICE_PASSWORD_DB``; None if its name generates nothing."""
+    """Generate the value of a magic variable such as ``SERVICE_PASSWORD_DB``; None for other variables."""
     if not variable.startswith("SERVICE_"):
         return None
     rest = variable.removeprefix("SERVICE_")

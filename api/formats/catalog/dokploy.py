@@ -1,4 +1,6 @@
-"""Reads a template of Dokploy: a compose file, and ``template.toml`` with its variables, domains and files.
+"""Converts a Dokploy template into a compose project for the app catalog.
+
+A Dokploy template is a compose file plus ``template.toml``, which defines its variables, domains and files.
 
 Source: ``packages/server/src/templates`` in Dokploy/dokploy.
 """
@@ -45,10 +47,10 @@ _SIZED: Mapping[str, tuple[Callable[[int], str], int]] = {
     "base64": (make_base64, 32),
     "hash": (make_hex, 8),
 }
-"""The helpers that take a size, with its default."""
+"""The generator helpers that take a size, each with its default size."""
 _LONGEST = 4096
 _COMMENTED = re.compile(r"""([ \t]*+(?:"[^"]*+"|'[^']*+')[ \t]*+|(?![ \t]*+["'])[^\n]*?[ \t])#[^\n]*+""")
-"""A value followed by a comment."""
+"""Matches a value followed by a comment."""
 
 
 class _Meta(Struct, frozen=True):
@@ -83,7 +85,7 @@ class _Settings(Struct, frozen=True):
 
 
 def describe(files: Mapping[str, str]) -> About:
-    """Raises BrokenTemplate."""
+    """Return a template's metadata from its `files`. Raises BrokenTemplate."""
     try:
         meta = msgspec.json.decode(files.get(META, "{}"), type=_Meta)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -99,12 +101,12 @@ def describe(files: Mapping[str, str]) -> About:
 
 
 def lay_out(files: Mapping[str, str], values: Values) -> Layout:
-    """Return the project of a template's `files`. Raises BrokenTemplate and TooLarge."""
+    """Convert a template's `files` into a compose project. Raises BrokenTemplate or TooLarge."""
     if COMPOSE not in files:
         raise BrokenTemplate(f"expected {COMPOSE} beside {SETTINGS}")
     settings, layout = _read_settings(files[SETTINGS]), Layout(COMPOSE, files[COMPOSE])
     config, filler = settings.config, _Filler(settings.variables, values)
-    # The first domain that is generated is the app's own.
+    # Process the main domain first, because the first generated domain becomes the app's own.
     for domain in sorted(config.domains, key=lambda each: each.host != "${main_domain}"):
         if domain.service_name in layout.services:
             name = f"{domain.service_name}_domain"
@@ -125,7 +127,7 @@ def lay_out(files: Mapping[str, str], values: Values) -> Layout:
 
 
 def _read_settings(text: str) -> _Settings:
-    # Dokploy's parser is more lenient: it takes unknown escapes, and `mounts` both as an empty list and as tables.
+    # Dokploy's parser is more lenient: it accepts unknown escapes, and `mounts` both as an empty list and as tables.
     lenient = re.sub(r"\\\\|\\(?=[${])", r"\\\\", text).replace("\nmounts = []\n", "\n\n")
     for each in (text, lenient):
         try:
@@ -148,7 +150,7 @@ def _list_variables(env: dict[str, Any] | list[Any]) -> Iterator[tuple[str, str]
 
 
 def _fill_variable(name: str, text: str, filler: _Filler, layout: Layout, values: Values) -> str:
-    """Return the value for ``.env``. The comment is removed first, so that a user's value may contain ``#``."""
+    """Return a variable's value for ``.env``. Any comment is stripped first, so a user's value may contain ``#``."""
 
     def fill(part: str) -> str:
         value = filler.fill(part, name) if _USE.search(part) else values.choose(name, part)
@@ -166,7 +168,7 @@ def _fill_variable(name: str, text: str, filler: _Filler, layout: Layout, values
 
 
 def _read_value(text: str, earlier: Mapping[str, str]) -> str:
-    """Return a value as docker compose reads it from the ``.env`` that Dokploy writes."""
+    """Parse a value as docker compose would read it from the ``.env`` file that Dokploy writes."""
     if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
         text = text[1:-1]
     try:
@@ -176,7 +178,7 @@ def _read_value(text: str, earlier: Mapping[str, str]) -> str:
 
 
 def _add_others(layout: Layout, values: Values) -> None:
-    """Offer the variables that only the compose file names."""
+    """Make the variables that appear only in the compose file configurable by the user."""
 
     def scan(text: str) -> str:
         for name, operator, word in re.findall(r"(?<!\$)\$\{([A-Za-z_]\w*)(?::?([-?])([^${}]*))?", text, re.ASCII):
@@ -195,12 +197,12 @@ def _add_others(layout: Layout, values: Values) -> None:
 
 
 def _move_path(text: str) -> str:
-    """Dokploy has the files beside the project's folder, where an exported stack cannot have them."""
+    """Rewrite ``../files`` to ``./files``. Dokploy keeps files outside the project, which an exported stack cannot."""
     return text[1:] if text.startswith("../files") else text
 
 
 class _Filler:
-    """Replaces the variables and helpers of Dokploy in texts. Other names stay."""
+    """Substitutes Dokploy's variables and generator helpers in strings. Unknown names are left unchanged."""
 
     def __init__(self, variables: Mapping[str, Any], values: Values) -> None:
         self._declared = {name: _spell(value) for name, value in variables.items()}
@@ -210,7 +212,10 @@ class _Filler:
         self._main = ""
 
     def fill(self, text: str, owner: str, depth: int = 0) -> str:
-        """`owner` names the values that the helpers in `text` generate, so that the next installation finds them."""
+        """Substitute the variables and helpers in `text`.
+
+        Generated values are stored under the name `owner`, so that the next installation reuses them.
+        """
         check_depth(depth)
         numbers = count(1)
 
@@ -218,7 +223,7 @@ class _Filler:
             def name() -> str:
                 return owner if (number := next(numbers)) == 1 else f"{owner}_{number}"
 
-            # Dokploy prefers the helper. But a template that declares `password` means one value in all places.
+            # Dokploy prefers the helper. But a template that declares `password` intends the same value everywhere.
             is_variable = found[1] in self._declared and not (depth and found[1] == owner)
             value = self._resolve(found[1], depth) if is_variable else self._generate(found[1], name, depth)
             return self._allowance.spend_text(found[0] if value is None else value)
@@ -228,7 +233,7 @@ class _Filler:
     def _resolve(self, name: str, depth: int) -> str:
         if name not in self._known:
             text = self._declared[name]
-            # A variable in a circle stays as it is written.
+            # A variable in a reference cycle is left unexpanded.
             self._known[name] = f"${{{name}}}"
             self._known[name] = self.fill(text, name, depth + 1) if "${" in text else self._values.choose(name, text)
         return self._known[name]
@@ -258,13 +263,16 @@ class _Filler:
             **dict.fromkeys(("timestamp", "timestampms"), lambda: str(int(values.now_s * 1000))),
             "randomPort": lambda: str(RANDOM.randrange(20000, 30000)),
             "username": partial(make_user, 12),
-            # Dokploy makes one up at a real provider, where a stranger may get the mail that resets the password.
+            # Dokploy invents an address at a real provider, where someone else could receive the password reset mail.
             "email": lambda: f"admin@{values.domain or 'example.com'}",
         }
         return values.generate(name(), plain[helper], is_secret=False) if helper in plain else None
 
     def _prepare_token(self, argument: str, depth: int) -> Callable[[], str]:
-        """`argument` is empty, or the key and then the claims, each as a variable or as itself."""
+        """Return a function that signs a JWT for the `jwt` helper.
+
+        `argument` is empty, or gives the key and then the claims, each as a variable name or a literal.
+        """
         names = (*argument.split(":"), "")[:2]
         key, text = (self._values.reveal(self._resolve(n, depth)) if n in self._declared else n for n in names)
         try:

@@ -1,7 +1,7 @@
-"""Finds the templates in a folder. The command line uses it, too.
+"""Finds and reads the app catalog templates in a folder. The CLI uses this module too.
 
-A template of Coolify is a file ``NAME.yaml``, and one of Dokploy a folder ``NAME`` with ``template.toml``. They are in
-the places that these projects have for them, or else at the top.
+A Coolify template is a file ``NAME.yaml``. A Dokploy template is a folder ``NAME`` that contains ``template.toml``.
+Templates are looked up in the directories that those projects use, or else at the top level.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from api.formats.text_files import decode_file
 SETTINGS, COMPOSE, META, INSTRUCTIONS = "template.toml", "docker-compose.yml", "meta.json", "instructions.md"
 LICENCE = "LICENSE"
 UNREADABLE = "\0"
-"""Begins the text of a file that cannot be read, before the reason."""
+"""Prefix that marks a file as unreadable. The reason follows in place of the file's text."""
 _BLUEPRINT = (SETTINGS, COMPOSE, META, INSTRUCTIONS)
 _PLACES = ("templates/compose", "blueprints")
 _SUFFIXES = (".yaml", ".yml")
@@ -26,14 +26,14 @@ PATTERNS = (
     *(f"{place}/*{suffix}" for place in ("", "/templates/compose") for suffix in _SUFFIXES),
     *(f"{place}/{name}" for place in ("", "/*", "/blueprints/*") for name in _BLUEPRINT),
 )
-"""All files that `read_templates` may read, for git."""
+"""Git patterns for all files that `read_templates` may read."""
 
 
 def read_templates(path: Path, name: str = "") -> dict[str, str]:
-    """Return the texts of the templates in a folder, or of a single file, by ``NAME.yaml`` and ``NAME/FILE``.
+    """Read the templates in a folder or a single file. Return the texts by ``NAME.yaml`` or ``NAME/FILE``.
 
-    `name` is that of a folder which is one template, by default its own. Links are not followed, since they could lead
-    to any file of this machine. Raises OSError.
+    If the folder is itself one template, `name` is the template's name, by default the folder's. Symbolic links are not
+    followed, since they could point to any file on this machine. Raises OSError.
     """
     if not path.is_dir():
         path.stat()
@@ -63,7 +63,7 @@ def _list_files(root: Path, name: str) -> Iterator[tuple[str, Path]]:
 
 
 def is_plain(path: Path, *, is_folder: bool = False) -> bool:
-    """Return whether the absolute `path` exists, and leads through no link."""
+    """Return whether the absolute `path` exists and passes through no symbolic link."""
     return (path.is_dir() if is_folder else path.is_file()) and path.resolve() == path
 
 

@@ -1,4 +1,4 @@
-"""Reads what the images of a template's services declare."""
+"""Reads the metadata that the images of an app catalog template declare, such as their exposed ports."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from consensus.store.tables import list_keys
 from runtime.engine.image_facts import ImageFacts
 
 Facts = Mapping[str, ImageFacts]
-"""By image name. An image that could not be read has empty facts."""
+"""Image metadata, by image name. The entry is empty for an image that could not be read."""
 
 
 class Images:
-    """The images of one request.
+    """Looks up and caches image metadata for one install request.
 
     Attributes:
         running: the stack's apps before the request, by name.
-        facts: of the images that were read.
+        facts: the metadata of the images read so far.
     """
 
     def __init__(self, call: Call, stack: str) -> None:
@@ -35,16 +35,18 @@ class Images:
         self.facts: dict[str, ImageFacts] = {}
 
     async def read(self, wanted: Wanted) -> None:
-        """Add the images of `wanted` to `facts`. A tag that the stack already runs means the running digest."""
+        """Read the images of `wanted` into `facts`. A tag that the stack already runs resolves to the running
+        digest.
+        """
         call, stack = self._call, self._stack
         apps = [app for app in wanted.apps.values() if app.image not in self.facts]
         digests = {app.image: app.image_digest for app in self.running.values()}
         new = [each for app in apps for each in image_pins.list_unresolved_images(app) if each not in digests]
-        # The deploy warns of the images that cannot be resolved.
+        # Ignore images that cannot be resolved; the deploy warns about them.
         digests |= {name: each.digest for name, each in (await image_pins.resolve(call, new, stack)).resolved.items()}
 
         async def read_one(image: str) -> None:
-            # Registry logins serve only users of their namespace.
+            # Registry credentials may be used only by users of their namespace.
             name, may_read = pinned(image, digests.get(image, "")), call.reach.holds(stack)
             self.facts[image] = (await call.deps.inspect_image(name, stack) if may_read else None) or ImageFacts()
 

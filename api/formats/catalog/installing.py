@@ -1,4 +1,4 @@
-"""Plans and deploys a template."""
+"""Plans and deploys an app catalog template as a stack."""
 
 from __future__ import annotations
 
@@ -69,11 +69,11 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 _SENT = "folder"
-"""The source of a template that came with the request."""
+"""The source name of a template that was sent with the request."""
 
 
 class _Project(Struct, frozen=True):
-    """Files that were read, with their objects."""
+    """A parsed compose project, with the objects that it describes."""
 
     read: ComposeAnswer
     wanted: Wanted
@@ -101,13 +101,13 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
 
 
 async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
-    """Deploy a template with the rights of the user. Raises ApiError."""
+    """Install or update a template with the user's permissions, or plan that in a dry run. Raises ApiError."""
     if body.name is not None:
         call.identity.authorise_in(SEE_ENV, body.name)
     if call.state.feature_level < CATALOG:
         raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
     template, stack, record = await _choose(call, body)
-    # A new check follows each wait, because another user may write between two reads.
+    # Check again after each await, because another user may write between two reads.
     _rely_on_records(call, stack)
     own = await _load_own_files(call, stack, record)
     _rely_on_records(call, stack)
@@ -144,7 +144,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
         notes += conflicts
     settings = load_settings(call, stack)
-    # A template's value and the stack variable of that name are one setting, so the later one replaces the other.
+    # A template value and the stack variable of the same name are one setting, so the newer replaces the other.
     settings = replace(
         settings, variables={key: each for key, each in settings.variables.items() if key not in body.values}
     )
@@ -152,7 +152,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     project = await trio.to_thread.run_sync(
         _read, state, stack, files, list_present(state, stack), settings.file_variables, secret_values
     )
-    # Neither what the user has corrected nor what the user has added is a problem of the template.
+    # Report only problems that are in both the template and the merged project, not those that the user fixed or added.
     problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
     left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, layout.hints))
     notes += [*layout.warnings, *(each for each in problems if each in left)]
@@ -191,7 +191,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
             template=template.item.id,
             settings=settings if body.values else None,
         )
-    # The values of a plan for a new stack are thrown away.
+    # In a dry run for a new stack, the generated values are discarded.
     known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
     routes = [route for app in adapt_to_clone(state, stack, project.wanted).apps.values() for route in app.routes]
     return replace(
@@ -218,7 +218,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
 
 
 async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
-    """Return the stacks from templates that the user may deploy. `refresh`: whether to ignore cached lookups."""
+    """List the stacks installed from templates that the user may deploy. `refresh` bypasses cached lookups."""
     templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
     offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
     for name in filter(call.identity.reach(SEE_ENV).holds, list_stack_names(call.state)):
@@ -244,7 +244,7 @@ async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
 
 
 async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:
-    """Return the template, the name of the stack, and its record. Raises ApiError."""
+    """Return the requested template, the stack's name, and the stack's record. Raises ApiError."""
     if (body.template_files is None) == (body.template is None):
         raise InvalidRequest("template: expected either the name of a template or `template_files`")
     catalog = call.services.get_shared(Catalog)
@@ -263,7 +263,7 @@ async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str,
     if record is not None and record.template != template.item.id:
         source, _, name = record.template.partition("/")
         if body.template == name and source != _SENT:
-            # Another source may have got a template of that name since.
+            # Use the recorded source, since another source may have added a template with that name since.
             template = await catalog.find_template(call, record.template)
         elif name != template.item.name or _SENT not in (source, template.item.source):
             if _has_content(call.state, stack):
@@ -275,14 +275,17 @@ async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str,
 
 
 async def _suggest_others(call: Call, template: Template) -> str:
-    """Return a clause about the templates with the same name in other sources; "" if there are none."""
+    """Return a hint that suggests same-named templates from other sources, or "" if there are none."""
     known = (each.item for each in await call.services.get_shared(Catalog).list_templates(call, fetches=False))
     others = [each.id for each in known if each.name == template.item.name and each != template.item]
     return f"; try {' or '.join(others)}" if others else ""
 
 
 async def _load_own_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
-    """Return the files of the stack; None if it does not exist. Raises Conflict if an install must not change it."""
+    """Return the stack's current files, or None if it does not exist.
+
+    Raises Conflict if an install must not change the stack.
+    """
     if record is None and _has_content(call.state, stack):
         raise Conflict(f"name: namespace {stack!r} has apps or volumes that are not from a template: choose another")
     if find_stack_pipeline(call.state, stack) is not None:
@@ -307,7 +310,7 @@ def _name_stack(template: Template) -> str:
 
 
 def _find_domain(state: State, stack: str, record: Record) -> str:
-    """A clone has the record of its source, but not its routes."""
+    """Return the stack's domain, or "" for a clone that has its source's record but not its routes."""
     served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
     return record.domain if stack not in state.clones or any(is_within(each, record.domain) for each in served) else ""
 
@@ -341,7 +344,7 @@ def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str
 
 @contextmanager
 def _naming(template: Template, *kinds: type[Exception]) -> Iterator[None]:
-    """Raise errors of these `kinds` as an InvalidRequest that names the template."""
+    """Re-raise errors of the given `kinds` as an InvalidRequest that names the template."""
     try:
         yield
     except kinds as error:
@@ -360,7 +363,7 @@ def _suggesting_ports(state: State, stack: str, wanted: Wanted) -> Iterator[None
 
 
 def _render(state: State, template: Template, values: Values) -> tuple[Layout, Wanted]:
-    """Return the template's project as its author has it. This blocks. Raises InvalidRequest."""
+    """Render the template's unmodified project. This blocks. Raises InvalidRequest."""
     with _naming(template, BrokenTemplate, InvalidRequest, TooLarge):
         layout = template.lay_out(values)
         return layout, _read(state, values.stack, layout.write(), {}).wanted

@@ -1,4 +1,4 @@
-"""The compose project that a reader makes of a template, and its files."""
+"""The mutable compose project that is built from an app catalog template, and its output files."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ T = TypeVar("T")
 Service = dict[str, Any]
 _VALUES_PER_MOUNT = 20
 _BARE = re.compile(r"true|false|0|[1-9][0-9]{0,8}")
-"""Texts that need no quotes, since docker compose reads them as it would with them."""
+"""Matches strings that need no quotes, because docker compose reads them the same way with or without."""
 
 
 class BrokenTemplate(Exception):
-    """The template cannot be made a compose project; the text says why."""
+    """The template cannot be converted into a compose project. The message gives the reason."""
 
 
 class About(Struct, frozen=True, kw_only=True):
-    """What a template says of itself. `is_ignored`: whether its own platform does not offer it."""
+    """A template's own metadata. `is_ignored` is true if its original platform does not offer it."""
 
     title: str = ""
     description: str = ""
@@ -45,7 +45,10 @@ class About(Struct, frozen=True, kw_only=True):
 
 
 class Guess(Struct, frozen=True):
-    """The route at `position` of a service, which names no port. `has_evidence`: whether the template suggests one."""
+    """A route that specifies no port, at index `position` among a service's routes.
+
+    `has_evidence` says whether the template suggests a port.
+    """
 
     service: str
     position: int
@@ -53,15 +56,15 @@ class Guess(Struct, frozen=True):
 
 
 class Layout:
-    """A project in the making. Methods raise BrokenTemplate.
+    """A compose project under construction. Methods raise BrokenTemplate.
 
     Attributes:
         document: the compose file, with `services` and `volumes`.
-        variables: those of ``.env``.
-        routes: the ports of the routes that were added, by host and path.
-        guesses: the routes whose ports should be those of their images.
-        hints: by host, how the user can move a route below the domain.
-        warnings: about what the reader had to guess or could not do.
+        variables: the variables for ``.env``.
+        routes: the ports of the added routes, by host and path.
+        guesses: the routes whose ports should be taken from their images.
+        hints: by host, advice on how the user can move a route under their domain.
+        warnings: notes on anything that the template reader had to guess or could not do.
     """
 
     def __init__(self, name: str, text: str, *, merges_lists: bool = False) -> None:
@@ -85,24 +88,24 @@ class Layout:
         self._allowance = Allowance("variables")
 
     def resolve(self, text: str) -> str:
-        """Return a text of the compose file with the values of its variables."""
+        """Interpolate the variables in a string from the compose file."""
         try:
             return interpolate(text, self.variables, allowance=self._allowance)
         except (ComposeError, TooLarge):
-            return text  # The loader reports it, with its place.
+            return text  # The loader reports the error later, with its location.
 
     def list_items(self, service: str, key: str) -> list[Any]:
-        """Return a list in the settings of a service."""
+        """Return the list under `key` in a service's definition."""
         return expect(self.services[service].get(key) or [], list[Any], f"services.{service}.{key}")
 
     def get_extension(self, service: str = "") -> dict[str, Any]:
-        """Return `x-hivemind` of a service or of the project, for changes."""
+        """Return the mutable `x-hivemind` mapping of a service or of the project, creating it if needed."""
         owner = self.services[service] if service else self.document
         owner[EXTENSION] = extension = expect(owner.get(EXTENSION) or {}, dict[str, Any], EXTENSION)
         return extension
 
     def add_file(self, path: str, content: str, *, is_executable: bool = False) -> str:
-        """Put a file below the project's folder, also if `path` leads out of it. Returns its path there."""
+        """Add a file to the project, and return its path. A `path` that escapes the project is confined to it."""
         name = _confine(path)
         if name in ("", ".env", "compose.yaml") or "\0" in name:
             raise BrokenTemplate(f"expected the path of a file besides the project's own, got {path!r}")
@@ -120,9 +123,9 @@ class Layout:
         likely_port: str = "",
         has_evidence: bool = False,
     ) -> None:
-        """Lead a domain to a service, unless an earlier route has it.
+        """Route a domain and path to a service, unless an earlier route already has them.
 
-        Without `port`, it gets the image's later on, and has `likely_port` until then. See `Guess`.
+        Without `port`, the route uses `likely_port` until the image's port is known; see `Guess`.
         """
         path = path.rstrip("/")
         if (host, path) not in self.routes:
@@ -132,12 +135,12 @@ class Layout:
                 self.guesses.append(Guess(service, len(routes), has_evidence))
             self.routes[host, path] = port = port or likely_port or str(ASSUMED_PORT)
             spend(size=len(host) + len(path) + len(port), values=1 + len(routes) // 10)
-            # The defaults are not last: an update then cannot add them after a route that the user has replaced.
+            # Do not put the defaults last, or an update could append them to a route that the user has replaced.
             route = {"domain": host, **TRAEFIK_DEFAULTS, **({"path": path} if path else {}), "port": port}
             extension["routes"] = [*routes, route | ({"strip_path": "true"} if strips and path else {})]
 
     def change_texts(self, change: Callable[[str], str]) -> None:
-        """Apply `change` to the texts of the services, to the variables and to the files."""
+        """Apply `change` to all strings in the services, the variables and the files."""
         self.services.update(map_texts(self.services, change))
         self.variables = map_texts(self.variables, change)
         self._files = {
@@ -145,11 +148,11 @@ class Layout:
         }
 
     def finish(self) -> None:
-        """Adapt what both platforms leave to a single machine."""
+        """Adapt the settings that assume a single machine, as both Coolify and Dokploy do."""
         for name, service in self.services.items():
             if service.pop("build", None) and not service.get("image"):
                 raise BrokenTemplate(f"services.{name}.build: the catalogue builds no images, so expected `image`")
-            # Docker would publish these on random ports, which nobody is told: their authors mean `expose`.
+            # Docker would publish these on random ports that nobody knows about. Their authors mean `expose`.
             ports = self.list_items(name, "ports")
             if inner := [port for port in ports if isinstance(port, str) and re.fullmatch(r"[0-9]+(/tcp|/udp)?", port)]:
                 service["expose"] = [*self.list_items(name, "expose"), *inner]
@@ -160,7 +163,7 @@ class Layout:
                     service.pop(key, None)
 
     def _mount(self, mount: Any) -> Iterator[Any]:
-        """Yield `mount`, and the files in it if it is a folder that becomes a volume."""
+        """Yield `mount` and, if it is a folder that becomes a volume, a mount for each file in it."""
         source, target, mode = split_mount(mount)
         if not source.startswith("."):
             yield mount
@@ -169,7 +172,7 @@ class Layout:
         yield f"./{name}:{target}{f':{mode}' if mode else ''}"
         inside = [path for path in self._files if path.startswith(f"{name}/") and not path.endswith("/")]
         if name not in ("", ".env", *self._files) and not inside:
-            # As Docker does for a missing path.
+            # Create the directory, as Docker does for a missing path.
             self._files[f"{name}/"] = LocalFile(content="")
         if "ro" not in mode.split(","):
             for path in inside:
@@ -183,13 +186,13 @@ class Layout:
         document = {key: value for key, value in self.document.items() if value}
         text = _CountedText()
         yaml.dump(document, text, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 20)
-        # A service may name the file, so it exists in any case.
+        # Always create the file, since a service may refer to it.
         variables = write_variables(self.variables) or "# The template has no variables.\n"
         return ComposeFiles(file=text.getvalue(), variables=variables, files=dict(self._files))
 
 
 def expect(value: Any, kind: type[T], place: str) -> T:
-    """Return `value`, which is at `place` of a template, as `kind`. Raises BrokenTemplate."""
+    """Convert `value` to the type `kind`. Raises BrokenTemplate, naming its location `place` in the template."""
     try:
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
@@ -197,7 +200,7 @@ def expect(value: Any, kind: type[T], place: str) -> T:
 
 
 def map_texts(value: Any, change: Callable[[str], str]) -> Any:
-    """Return a part of a document with the result of `change` for each of its values. Raises BrokenTemplate."""
+    """Return a copy of `value` with `change` applied to each string value in it. Raises BrokenTemplate."""
     match value:
         case str():
             return change(value)
@@ -211,7 +214,7 @@ def map_texts(value: Any, change: Callable[[str], str]) -> Any:
 
 
 def split_mount(mount: Any) -> tuple[str, str, str]:
-    """Return the source, the target and the mode of a mount in either form; "" for what it lacks."""
+    """Return the source, target and mode of a mount in short or long syntax, with "" for missing parts."""
     if isinstance(mount, Mapping):
         return str(mount.get("source") or ""), str(mount.get("target")), "ro" * (mount.get("read_only") == "true")
     parts = re.findall(r"(?:\$\{[^}]*\}|[^:])+", str(mount))
@@ -219,7 +222,7 @@ def split_mount(mount: Any) -> tuple[str, str, str]:
 
 
 def list_pairs(given: Any, place: str) -> list[tuple[str, str | None]]:
-    """Return the names and values in `environment` of a service. Raises BrokenTemplate."""
+    """Return the (name, value) pairs of a service's `environment`. Raises BrokenTemplate."""
     if isinstance(given, dict):
         return list(expect(given, dict[str, str | None], place).items())
     parts = (item.partition("=") for item in expect(given or [], list[str], place))

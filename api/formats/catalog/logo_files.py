@@ -1,4 +1,4 @@
-"""Finds the logos of the templates in a folder. The command line uses it, too."""
+"""Finds the logos of the app catalog templates in a folder. The CLI uses this module too."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from pathlib import Path
 from api.formats.catalog.folders import META, is_plain
 
 EMBEDDED = ".logo"
-"""Among the files of a source, ``NAME.logo`` is the logo of a template in base64."""
+"""Suffix of embedded logos: among a source's files, ``NAME.logo`` holds a template's logo in base64."""
 MAX_BYTES = 512 << 10
 MAX_EMBEDDED_BYTES = 1 << 20
-"""Of all logos of a source in the replicated state."""
+"""Limit on the total size of one source's logos in the replicated state."""
 _MAX_REQUEST_BYTES = 7 << 19
 """Leaves room below the API's limit of 4 MiB."""
 _SUFFIXES = ("svg", "png", "jpg", "jpeg", "webp", "gif", "ico")
 PATTERNS = tuple(f"{place}/*.{suffix}" for place in ("", "/*", "/blueprints/*", "/public/svgs") for suffix in _SUFFIXES)
-"""The files that `find_logos` may find, for git."""
+"""Git patterns for the files that `find_logos` may find."""
 _PATH = re.compile(rf"(\w[\w-]{{0,99}}/)?\w[\w .+@()-]{{0,199}}\.({'|'.join(_SUFFIXES)})", re.ASCII)
 _IN_META = re.compile(r'"logo"\s*:\s*"([^"]*)"')
 _IN_HEADER = re.compile(r"^#[ \t]*logo:(.*)", re.MULTILINE)
@@ -34,12 +34,12 @@ _TYPES = {
 
 
 def detect_media_type(data: bytes) -> str | None:
-    """Return the type of an image by its content, since some have the wrong suffix; None for anything else."""
+    """Detect an image's media type from its content, since some have the wrong suffix. None if it is no image."""
     return next((name for pattern, name in _TYPES.items() if re.match(pattern, data, re.DOTALL)), None)
 
 
 def list_logo_paths(files: Mapping[str, str]) -> dict[str, list[str]]:
-    """Return the paths at which the logo of each template may be. `files`: from `folders.read_templates`."""
+    """Return the candidate paths of each template's logo. `files` comes from `folders.read_templates`."""
     paths = {}
     for key, text in files.items():
         name, _, file = key.partition("/")
@@ -68,7 +68,7 @@ def find_logos(folder: Path, files: Mapping[str, str], total_bytes: int) -> dict
 
 
 def embed_logos(folder: Path, files: Mapping[str, str]) -> dict[str, str]:
-    """Return `files` with their logos, for a source that the nodes cannot fetch by themselves. Raises OSError."""
+    """Return `files` with their logos embedded, for a source that the nodes cannot fetch. Raises OSError."""
     room = min(MAX_EMBEDDED_BYTES, (_MAX_REQUEST_BYTES - len(json.dumps(files))) * 3 // 4)
     logos = find_logos(folder, files, room)
     return {**files, **{name + EMBEDDED: base64.b64encode(file.read_bytes()).decode() for name, file in logos.items()}}

@@ -1,4 +1,7 @@
-"""A node's cache of logos. Those of the public collections take 20 MB, which is too much for the replicated state."""
+"""A node's local cache of the logos of app catalog templates.
+
+The public collections' logos take 20 MB, which is too much for the replicated state.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +29,12 @@ log = structlog.get_logger()
 
 _MAX_TOTAL_BYTES = 64 << 20
 _WAIT_S = 30.0
-"""Waiting images occupy all of a browser's connections to the node."""
+"""How long a request waits for logos to load. Pending images occupy all of a browser's connections to the node."""
 _RETRY_S = 300.0
 
 
 class _Archive:
-    """The logos of one version of a source, in a file without a name, which no crash can leave behind."""
+    """The logos of one version of a source, stored in an unnamed temporary file that a crash cannot leave behind."""
 
     def __init__(self, source: CatalogSource) -> None:
         self.source = source
@@ -51,20 +54,20 @@ class _Archive:
 
 
 class Logos:
-    """One for each node. It loads all logos of a source at the first request for one."""
+    """The node's logo cache. It loads all logos of a source on the first request for any of them."""
 
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
         self._archives: dict[str, _Archive] = {}
 
     async def read(self, services: Services, source: CatalogSource, name: str) -> bytes:
-        """Return the logo of a template; empty if there is none, or none yet. Raises Unavailable."""
+        """Return a template's logo, or b"" if there is none or it is not loaded yet. Raises Unavailable."""
         sources = self._deps.replica.state.catalog_sources
         self._archives = {key: each for key, each in self._archives.items() if sources.get(key) == each.source}
         archive = self._archives.get(source.name)
         if archive is None or archive.retry_at_s <= trio.current_time():
             archive = _Archive(source)
-            # In the background, because browsers cancel the requests for images that leave the page.
+            # Load in the background, because browsers cancel requests for images that leave the page.
             services.background.start(f"logos of source {source.name}", partial(self._load, archive))
             self._archives[source.name] = archive
         with trio.move_on_after(_WAIT_S):

@@ -1,6 +1,6 @@
-"""Carries the changes between two versions of a template over to a user's files. Pure.
+"""Three-way merge of an app catalog template's update into a user's edited files. Does no I/O.
 
-Unlike git, this takes changes of neighbouring lines from both sides: a new image beside the user's memory limit.
+Unlike git, this accepts changes to adjacent lines from both sides, such as a new image next to the user's memory limit.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _EXCLUDES = {"redirect": "timeout"}
 
 
 class _Change(Struct, frozen=True):
-    """The lines that take the place of those from `start` up to `end`."""
+    """An edit that replaces the lines from `start` up to `end` with `lines`."""
 
     start: int
     end: int
@@ -33,7 +33,10 @@ class _Change(Struct, frozen=True):
 
 
 def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tuple[ComposeFiles, list[str]]:
-    """Return `own` with the changes from `base` to `new`, and a warning for each change that the user's excludes."""
+    """Apply the changes from `base` to `new` to the user's files `own`. Return the result and warnings.
+
+    On a conflict, the user's change wins and a warning is added.
+    """
     old_files, files, new_files = map(_list_files, (base, own, new))
     warnings: list[str] = []
     for name in sorted({*old_files, *new_files}):
@@ -41,7 +44,7 @@ def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tup
         if theirs in (before, ours) or (before is not None and ours is None):
             continue
         if ours is None or (before is not None and ours.content == before.content):
-            # A file that the template gives up stays: the user's services may mount it.
+            # Keep a file that the template has dropped, since the user's services may mount it.
             files |= {} if theirs is None else {name: theirs}
         elif theirs is not None:
             old = "" if before is None else before.content
@@ -53,7 +56,7 @@ def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tup
 
 
 def merge_texts(base: str, own: str, new: str, *, is_yaml: bool = False) -> tuple[str, list[str]]:
-    """Return `own` with the changes from `base` to `new`, and descriptions of the changes that were left out."""
+    """Apply the changes from `base` to `new` to `own`. Return the result and descriptions of skipped changes."""
     lines = _split(base)
     ours, theirs = (list(_list_changes(lines, _split(text))) for text in (own, new))
     theirs = [each for each in theirs if each not in ours]
@@ -70,10 +73,10 @@ def merge_texts(base: str, own: str, new: str, *, is_yaml: bool = False) -> tupl
 
 
 def _apply(lines: list[str], changes: list[_Change]) -> list[tuple[str, _Change | None]]:
-    """Return the lines after `changes`, each with the change that it comes from."""
+    """Apply `changes`, and return each resulting line with the change that it came from, if any."""
     merged: list[tuple[str, _Change | None]] = []
     at = 0
-    # Of two insertions in one place, the deeper one continues what is above it.
+    # Of two insertions at the same place, the more indented one continues the block above, so it goes first.
     for change in sorted(changes, key=lambda each: (each.start, each.end, -_measure_indent(each.lines))):
         merged += [(line, None) for line in lines[at : change.start]]
         merged += [(line, change) for line in change.lines]
@@ -82,7 +85,7 @@ def _apply(lines: list[str], changes: list[_Change]) -> list[tuple[str, _Change 
 
 
 def _find_repeated_keys(text: str) -> Iterator[int]:
-    """Yield the line numbers, from 0, of the keys that occur more than once in their mapping."""
+    """Yield the zero-based line numbers of keys that occur more than once in their mapping."""
     try:
         nodes = list(bounded_yaml.compose_all(text, Allowance()))
     except (yaml.YAMLError, TooLarge, bounded_yaml.MisleadingSpace):
@@ -112,7 +115,7 @@ def _list_files(files: ComposeFiles) -> dict[str, LocalFile]:
 
 
 def _split(text: str) -> list[str]:
-    """An editor may have changed the ends of the lines."""
+    """Split `text` into lines with normalised line endings, which an editor may have changed."""
     return [f"{line}\n" for line in text.replace("\r\n", "\n").removesuffix("\n").split("\n")] if text else []
 
 
@@ -121,7 +124,7 @@ def _list_changes(before: list[str], after: list[str]) -> Iterator[_Change]:
     for kind, start, end, first, last in matcher.get_opcodes():
         if kind == "equal":
             continue
-        # Lines that begin with the same key stand for each other, also among new ones.
+        # Pair up lines that begin with the same key, even within a changed block.
         keys = difflib.SequenceMatcher(None, _list_keys(before[start:end]), _list_keys(after[first:last]))
         for inner, a, b, c, d in keys.get_opcodes():
             if inner == "equal":

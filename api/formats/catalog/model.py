@@ -1,4 +1,4 @@
-"""The requests and answers of the catalogue."""
+"""The request and response types of the app catalog API."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ DEFAULT_KEEP = Retention(count=7)
 
 
 class CatalogSourceItem(Struct, frozen=True, kw_only=True):
-    """A collection of templates.
+    """A source of app catalog templates: a git repository or an uploaded folder.
 
     Attributes:
-        url: of its git repository; "" for a folder.
-        commit: the one that the templates are from, until the source is updated.
-        read_at: null for a public collection that has not been fetched yet.
+        url: the URL of its git repository; "" for a folder.
+        commit: the commit that the templates come from, until the source is updated.
+        read_at: when the source was read; null for a public collection that has not been fetched yet.
     """
 
     name: str
@@ -38,14 +38,14 @@ class CatalogSourceItem(Struct, frozen=True, kw_only=True):
 
 
 class CatalogSourceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A repository or a folder of templates. Fields that are left out stay as they are.
+    """The settings of a template source, either a repository or a folder. Omitted fields are left unchanged.
 
     Attributes:
-        url: of a git repository, with ``https://``.
-        branch: by default the repository's own default.
-        repository_secret: a secret with an access token, or with a user and a password with a colon between them.
-        template_files: in place of `url`, the texts of a folder's files by their paths. ``NAME.logo`` is the logo of
-            a template, in base64.
+        url: the ``https://`` URL of a git repository.
+        branch: the branch to read; by default the repository's default branch.
+        repository_secret: a secret that holds an access token, or a user and a password separated by a colon.
+        template_files: instead of `url`, the contents of a folder's files by path. ``NAME.logo`` is a template's logo
+            in base64.
     """
 
     url: Annotated[str, Meta(max_length=2048)] | None = None
@@ -55,27 +55,27 @@ class CatalogSourceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 class CatalogSourcesAnswer(Struct, frozen=True):
-    """The sources, in the order in which a name is looked up."""
+    """The template sources, in the order in which template names are looked up."""
 
     sources: list[CatalogSourceItem]
 
 
 class CatalogSourceAnswer(CatalogSourceItem, frozen=True, kw_only=True):
-    """A source that was read. `warnings` name its templates that cannot be read."""
+    """A template source after it has been read. `warnings` lists its unreadable templates."""
 
     templates: int
     warnings: list[str]
 
 
 class TemplateItem(Struct, frozen=True, kw_only=True):
-    """A template. Its texts are those of its author.
+    """A template in the app catalog. Its descriptive texts come from its author.
 
     Attributes:
         id: its source and its name, such as ``coolify/ghost``.
-        website: begins with ``https://`` or ``http://``, or is "".
-        licence: of the template, not of the app.
+        website: a URL that begins with ``https://`` or ``http://``, or "".
+        licence: the licence of the template, not of the app.
         problem: why it cannot be installed; "" if no reason is known.
-        logo: the path of its logo on any node, outside ``/api``, which needs no login; "" if it has none.
+        logo: the path of its logo on any node, which is outside ``/api`` and needs no login; "" if it has none.
     """
 
     id: str
@@ -92,11 +92,11 @@ class TemplateItem(Struct, frozen=True, kw_only=True):
 
 
 class TemplatesAnswer(Struct, frozen=True, kw_only=True):
-    """The templates that were found, the best first.
+    """The templates that match a search, best match first.
 
     Attributes:
-        categories: those of all templates, with their numbers.
-        warnings: name the sources that could not be fetched.
+        categories: the categories of all templates, each with its number of templates.
+        warnings: the sources that could not be fetched.
     """
 
     templates: list[TemplateItem]
@@ -105,11 +105,11 @@ class TemplatesAnswer(Struct, frozen=True, kw_only=True):
 
 
 class TemplateVariable(Struct, frozen=True, kw_only=True):
-    """A variable of a template, which `values` can set.
+    """A template variable, which can be set through `values`.
 
     Attributes:
-        default: "" if it is generated.
-        is_required: whether it has neither a default nor a generated value, and the template needs one.
+        default: the default value; "" if the value is generated.
+        is_required: whether the template needs a value and has neither a default nor a generated one.
     """
 
     name: str
@@ -120,11 +120,11 @@ class TemplateVariable(Struct, frozen=True, kw_only=True):
 
 
 class TemplateDetail(TemplateItem, frozen=True, kw_only=True):
-    """A template with what it needs.
+    """A template with its variables, images and requirements.
 
     Attributes:
-        images: by service.
-        ports: those that it publishes on the nodes; of a range, the first.
+        images: the image of each service.
+        ports: the ports that it publishes on the nodes; for a range, only the first.
         wants: the node access, published ports and external volumes that it requires, as text.
     """
 
@@ -139,10 +139,10 @@ class TemplateDetail(TemplateItem, frozen=True, kw_only=True):
 
 
 class TemplateBackups(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where the backups of all volumes go. The fields are those of a backup schedule.
+    """The backup settings for all volumes of a template. The fields are as in a backup schedule.
 
     Attributes:
-        keep: by default the newest 7 backups. ``{}`` keeps all.
+        keep: the retention; by default the newest 7 backups. ``{}`` keeps all.
     """
 
     target: DirectoryTarget | S3Body
@@ -152,20 +152,21 @@ class TemplateBackups(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A template to install, or to update a stack to. What an earlier installation was given stays if it is left out.
+    """A request to install a template, or to update a stack from it. Omitted fields keep their earlier values.
 
     Attributes:
-        template: such as ``ghost`` or ``coolify/ghost``.
-        template_files: in place of `template`, the texts of one template's files by their paths.
-        name: of the stack; by default the template's name.
-        domain: of the app. Further services with a domain get names below it.
-        values: of the template's variables.
-        ports: for a port that the template publishes on the nodes, the one to use instead.
-        protect: whether volumes get copies, and PostgreSQL is managed. By default, the copies follow once three nodes
-            can have them.
+        template: the template's name or ID, such as ``ghost`` or ``coolify/ghost``.
+        template_files: instead of `template`, the contents of one template's files by path.
+        name: the stack's name; by default the template's name.
+        domain: the app's domain. Other services that need a domain get subdomains of it.
+        values: values for the template's variables.
+        ports: maps a port that the template publishes on the nodes to the port to use instead.
+        protect: whether volumes are replicated and PostgreSQL is managed. By default, replication starts once three
+            nodes support it.
         durable_responses: whether responses to writes wait for replication, so that a failover loses none of them.
         backups: adds a backup schedule to each volume that has none.
-        revision: from the answer of a dry run. The request is refused if the template has changed since.
+        revision: the revision from the response to a dry run. The request is rejected if the template has changed
+            since.
         dry_run, stage, atomic, timeout: as for ``PUT /stacks/{stack_name}``.
     """
 
@@ -186,10 +187,10 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class TemplateLogin(Struct, frozen=True):
-    """A variable of a service that looks like the user or the password of its first account.
+    """A service variable that appears to hold the user name or the password of the service's initial account.
 
     Attributes:
-        value: null if it is yet to be generated, or a secret that the user may not read.
+        value: null if it has not been generated yet, or is a secret that the user may not read.
     """
 
     service: str
@@ -198,15 +199,15 @@ class TemplateLogin(Struct, frozen=True):
 
 
 class InstallationAnswer(Struct, frozen=True, kw_only=True):
-    """The plan or the result of an installation. The fields from `objects` on are those of a stack's deploy.
+    """The plan or the result of a template installation. The fields from `objects` on are as for a stack deploy.
 
     Attributes:
-        name: of the stack.
-        missing: in a dry run, the variables that need a value, and ``domain`` if that is missing. There is no plan
+        name: the stack's name.
+        missing: in a dry run, the variables that need a value, including ``domain`` if it is missing. There is no plan
             until they are given.
         wants: the node access, published ports and external volumes that the apps require, as text.
-        protection: the copies and backups that the stack gets, and what they cost.
-        diff: for a stack that was installed before, the changes of its files, as a unified diff.
+        protection: the volume replication and backups that the stack gets, and what they cost.
+        diff: for a stack that was installed before, the changes to its files as a unified diff.
     """
 
     name: str
@@ -228,10 +229,10 @@ class InstallationAnswer(Struct, frozen=True, kw_only=True):
 
 
 class NewerImage(Struct, frozen=True, kw_only=True):
-    """A tag that points to another image than the one that a service runs.
+    """A service whose image tag now points to a different image than the one that it runs.
 
     Attributes:
-        digest: the running one; null if it is unknown, because the registry was unreachable at the deploy.
+        digest: the running digest; null if it is unknown because the registry was unreachable during the deploy.
         was_rolled_back: whether the stack was rolled back from `new_digest`. An upgrade then needs `retry`.
     """
 
@@ -243,11 +244,12 @@ class NewerImage(Struct, frozen=True, kw_only=True):
 
 
 class TemplateStack(Struct, frozen=True, kw_only=True):
-    """A stack from a template.
+    """A stack that was installed from a template.
 
     Attributes:
-        is_outdated: whether its source has another version of the template; null if no source has the template.
-        new_images: those that an upgrade can deploy. Null if none was found and a registry could not be checked.
+        is_outdated: whether its source has a different version of the template; null if no source has the template.
+        new_images: the newer images that an upgrade can deploy; null if none was found and a registry could not be
+            checked.
     """
 
     name: str
@@ -258,17 +260,17 @@ class TemplateStack(Struct, frozen=True, kw_only=True):
 
 
 class TemplateStacksAnswer(Struct, frozen=True):
-    """The stacks that were installed from templates. `warnings` name those that could not be checked."""
+    """The stacks that were installed from templates. `warnings` lists those that could not be checked."""
 
     stacks: list[TemplateStack]
     warnings: list[str]
 
 
 class TemplateUpgradeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A stack to upgrade to the newest images of its tags.
+    """A request to upgrade a stack to the newest images for its tags.
 
     Attributes:
-        name: of the stack.
+        name: the stack's name.
         retry: whether to include images that were rolled back.
         revision: from the response to a dry run. The request is refused if the images have changed since.
         dry_run, atomic, timeout: as for ``PUT /stacks/{stack_name}``.
@@ -283,7 +285,7 @@ class TemplateUpgradeBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class TemplateUpgradeAnswer(Struct, frozen=True, kw_only=True):
-    """The plan or the result of an upgrade. The fields from `objects` on are those of a stack's deploy."""
+    """The plan or the result of an upgrade. The fields from `objects` on are as for a stack deploy."""
 
     name: str
     message: str

@@ -1,4 +1,8 @@
-"""Compares the mounts of a template's services with the directories in which their images keep data. Pure."""
+"""Check that an app catalog template mounts its volumes where its images store their data.
+
+The results are corrections for wrong mount paths, and warnings about data outside named volumes. This module does no
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -19,20 +23,20 @@ from consensus.model.mounts import VolumeMount
 from runtime.engine.image_facts import ImageFacts
 
 Corrections = dict[str, dict[str, str]]
-"""By service, the right mount path for each wrong one."""
+"""A mapping from service name to that service's mount path corrections: `{wrong path: correct path}`."""
 _OTHER_USE = re.compile(
     r"^/(etc|run|tmp|usr|var/run)\b|init|backup|dump|archive|conf|cert|ssl|key|files|log|wal|import|export|script"
 )
 
 
 class Storage(Struct, frozen=True, kw_only=True):
-    """Where a service keeps its data.
+    """The locations where a service stores its data.
 
     Attributes:
-        volume: the named volume that has the server's data directory; "" if none has.
-        inside: the path of that directory in the volume.
-        root: where such a volume belongs; "" if a volume or a path of the node already has the data.
-        stray: the mount that was evidently meant for the server's data, but misses it.
+        volume: the named volume that contains the database server's data directory; "" if there is no such volume.
+        inside: the path of the data directory within that volume.
+        root: the path where a data volume should be mounted; "" if a volume or a host path already holds the data.
+        stray: the mount that was evidently meant for the server's data, but has the wrong mount path.
         anonymous: the other directories that get anonymous volumes.
     """
 
@@ -49,14 +53,15 @@ def map_storage(wanted: Wanted, facts: Facts) -> dict[str, Storage]:
 
 
 def _find_storage(app: AppSpec, wanted: Wanted, image: ImageFacts) -> Storage:
-    # Scripts also name other directories, such as those of backups.
+    # Only search `.conf` and `.cnf` files, because scripts also mention other directories, such as backup directories.
     names = (each.name for each in app.configs if each.path("config").endswith((".conf", ".cnf")))
     configs = (wanted.configs[name].content or "" for name in names if name in wanted.configs)
     settings = "\n".join([" ".join(["", *list_start_words(app)]), *configs])
     anonymous = container_paths(app, app, image.volumes)
     if (server := find_server(app, image, settings)) is None:
         return Storage(anonymous=anonymous)
-    # The deepest mount has the data, so an image's `VOLUME` hides a named volume above it.
+    # The data is written to the deepest mount, so an image's `VOLUME` hides a named volume mounted on a parent
+    # directory.
     is_implied = image == ImageFacts() and server.declares_root
     hiding = container_paths(app, app, [server.root]) if is_implied else anonymous
     volumes = {posixpath.normpath(each.mount_path): each.name for each in app.volumes}
@@ -78,12 +83,19 @@ def _find_storage(app: AppSpec, wanted: Wanted, image: ImageFacts) -> Storage:
 
 
 def find_corrections(storage: Mapping[str, Storage]) -> Corrections:
-    """Return the corrections for a stack without data. In any other, a moved mount would hide what was written."""
+    """Return the corrections that move misplaced volume mounts to the servers' data directories.
+
+    Only apply them to a stack that has no data yet. In any other stack, moving a mount would hide the data that was
+    already written.
+    """
     return {name: {each.stray.mount_path: each.root} for name, each in storage.items() if each.stray}
 
 
 def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
-    """Apply `corrections`, and return a warning for each one that applied. Raises BrokenTemplate."""
+    """Apply `corrections` to the mounts in `layout`, and return a warning for each changed mount.
+
+    Raises BrokenTemplate.
+    """
     warnings = []
     for name, service in layout.services.items():
         moves = {posixpath.normpath(old): new for old, new in corrections.get(name.lower(), {}).items()}
@@ -100,12 +112,12 @@ def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
 
 
 def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[str]:
-    """Yield a warning for each service whose data is not, or may not be, in the volumes that the plan protects."""
+    """Yield a warning for each service whose data is, or may be, outside the replicated and backed-up volumes."""
     for name, each in storage.items():
         app, server = wanted.apps[name], each.server
         if server is not None and server.is_assumed:
             yield f"{name}: image {app.image} could not be read, so its data is assumed in {server.directory}"
-        # A Redis without a volume is a cache.
+        # Don't warn about a Redis server without any volume: it is used as a cache.
         if server is not None and each.root and (server.preset != "redis" or app.volumes):
             yield (
                 f"{name}: its data directory {server.directory} is in no named volume, so it is neither replicated nor"
@@ -119,7 +131,10 @@ def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[
 
 
 def warn_of_moved_data(running: Mapping[str, AppSpec], wanted: Wanted, facts: Facts) -> Iterator[str]:
-    """Yield a warning for each server that an update separates from its data, as a template's own correction does."""
+    """Yield a warning for each database server whose data directory an update would move away from its data.
+
+    This happens, for example, when a new version of the template corrects a mount path.
+    """
     for name in sorted(running.keys() & wanted.apps.keys()):
         old, new = running[name], wanted.apps[name]
         before, after = (_find_storage(app, wanted, facts.get(app.image, ImageFacts())) for app in (old, new))

@@ -1,4 +1,7 @@
-"""The ports of a template: those that it publishes on the nodes, and those that its routes leave to the image. Pure."""
+"""Handle the ports of an app catalog template: remap published ports and choose the target ports of routes.
+
+If the template names no port for a route, the port is taken from the service's image. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _LONG = re.compile(rf"(?P<before>){_RANGE}(?P<after>)")
 
 
 class _Published(NamedTuple):
-    """An entry of a service's `ports`, at `position`, with a number on the nodes."""
+    """An entry in a service's `ports` list that has a fixed host port. `position` is its index in `entries`."""
 
     entries: list[Any]
     position: int
@@ -33,7 +36,7 @@ def _find_published(layout: Layout) -> Iterator[_Published]:
 
 
 def list_published(layout: Layout) -> list[int]:
-    """Return the ports that the template publishes on the nodes; of a range, the first."""
+    """Return the host ports that the template publishes. A port range is represented by its first port."""
     return sorted({int(each.parts["first"]) for each in _find_published(layout)})
 
 
@@ -48,7 +51,10 @@ def check_ports(given: Collection[str], published: Sequence[int]) -> None:
 
 
 def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
-    """Publish each of the template's `ports` on its new number. A range moves whole. Raises InvalidRequest."""
+    """Replace the template's published ports according to `ports`, which maps old numbers to new numbers.
+
+    A port range is shifted as a whole. Raises InvalidRequest.
+    """
     for entries, position, parts in _find_published(layout):
         old = int(parts["first"])
         if (first := ports.get(str(old), old)) == old:
@@ -60,14 +66,17 @@ def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
 
 
 def has_taken_port(state: State, stack: str, wanted: Wanted) -> bool:
-    """Return whether an app outside the stack publishes one of its ports."""
+    """Return whether an app outside the stack already publishes a port that the stack needs."""
     ports = (port.published for app in wanted.apps.values() for port in app.ports)
     owners = (state.find_publisher(port) for port in ports if port is not None)
     return any(state.apps[owner].spec.namespace != stack for owner in owners if owner is not None)
 
 
 def warn_of_old_ports(wanted: Wanted, ports: Mapping[str, int]) -> Iterator[str]:
-    """Apps tell their clients where to connect, as Gitea does in its clone URLs."""
+    """Yield a warning for each remapped port whose old number still appears in environment variables.
+
+    Some apps tell their clients which port to connect to, as Gitea does in its clone URLs.
+    """
     for old, new in ports.items():
         pattern = re.compile(rf"(^|:){re.escape(old)}\b")
         names = {name for app in wanted.apps.values() for name, text in app.env.items() if pattern.search(text)}
@@ -76,7 +85,11 @@ def warn_of_old_ports(wanted: Wanted, ports: Mapping[str, int]) -> Iterator[str]
 
 
 def choose_route_ports(layout: Layout, exposed: Mapping[str, Sequence[int]]) -> None:
-    """Give each route without a port one that its service's image has `exposed`: the lowest, as Traefik does."""
+    """Choose a target port for each route that has none, from the ports that the service's image exposes.
+
+    The port guessed earlier is kept if the image exposes it. Otherwise the lowest exposed port is used, as Traefik
+    does.
+    """
     for guess in layout.guesses:
         routes = layout.get_extension(guess.service)["routes"]
         route, ports = routes[guess.position], list(map(str, exposed.get(guess.service.lower(), ())))

@@ -1,4 +1,9 @@
-"""The storage pool, copies and managed databases for the project of a template, and what the plan says of them."""
+"""Set up data protection for a stack that is installed from an app catalog template.
+
+The protections are the storage pool (which provides volume snapshots), volume replicas on other nodes, and managed
+databases. This module adds their settings to the compose project, and writes the sentences that explain them in the
+installation plan.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +36,13 @@ _LATENCY = "each write waits for replication, typically under 0.5 s, and reads a
 
 
 class PlannedVolume(Struct, frozen=True, kw_only=True):
-    """A mounted local volume as it is after the deploy, on the present nodes.
+    """The predicted state of a mounted local volume after the deploy, given the cluster's current nodes.
 
     Attributes:
-        users: the apps that mount it, by name.
-        database: the managed database whose data it has; "" if there is none.
-        can_be_pooled: whether its node, or any node for a new volume, can have a storage pool.
-        fails_over: whether a copy takes over automatically.
+        users: the apps that mount the volume, by name.
+        database: the managed database that stores its data in the volume; "" if there is none.
+        can_be_pooled: whether the volume's node (for a new volume, any node) supports a storage pool.
+        fails_over: whether a replica takes over automatically if the volume's node fails.
     """
 
     policy: VolumePolicy
@@ -51,7 +56,7 @@ class PlannedVolume(Struct, frozen=True, kw_only=True):
 
 
 def can_protect(state: State, stack: str) -> bool:
-    """Return whether enough nodes can have copies for one to take over by itself."""
+    """Return whether enough nodes can hold volume replicas to allow automatic failover."""
     return count_pool_hosts(state, stack) >= LEAST_NODES_TO_FENCE
 
 
@@ -60,13 +65,19 @@ def has_replicas(state: State, stack: str) -> bool:
 
 
 def add_volume_default(layout: Layout, wanted: Wanted, field: str, value: str) -> None:
-    """Add a setting for all volumes to `layout`, whose objects are `wanted`. Raises BrokenTemplate."""
+    """Add a default setting for all volumes to `layout`, if the project has any local volume.
+
+    `wanted` holds the objects that `layout` translates to. Raises BrokenTemplate.
+    """
     if any(volume.type == "local" for volume in wanted.volumes.values()):
         layout.get_extension().setdefault(field, value)
 
 
 def add_databases(layout: Layout, wanted: Wanted, eligible: Collection[str]) -> None:
-    """Make the PostgreSQL servers among the `eligible` services managed databases. Raises BrokenTemplate."""
+    """Turn the PostgreSQL servers among the `eligible` services into managed databases.
+
+    Raises BrokenTemplate.
+    """
     servers = set(list_plain_servers(wanted.apps, wanted.volumes)).intersection(eligible)
     for name in layout.services:
         if name.lower() in servers:
@@ -103,7 +114,7 @@ def plan_volumes(state: State, stack: str, wanted: Wanted, storage: Mapping[str,
 
 
 def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: bool) -> Iterator[str]:
-    """Yield sentences on what survives a node, what does not, and what that costs."""
+    """Yield sentences that explain which volumes survive a node failure, and the cost of replicating them."""
     copied = {name: each for name, each in volumes.items() if each.is_copied}
     for fails_over, how in ((True, "if the first one dies"), (False, "only after `hivemind volume promote`")):
         if names := [name for name, each in copied.items() if each.fails_over == fails_over]:
@@ -121,7 +132,10 @@ def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: boo
 
 
 def describe_losses(wanted: Wanted, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
-    """Yield what a failover can lose, and how durable responses change that."""
+    """Yield sentences that explain which writes a failover can lose, and how durable responses prevent that.
+
+    With durable responses, the reply to an HTTP write is delayed until the written data is replicated.
+    """
     is_durable = any(app.has_durable_routes for app in wanted.apps.values())
     lagging = {name: each for name, each in volumes.items() if each.is_copied and each.is_written and not each.database}
     if is_durable and not any(each.is_copied for each in volumes.values()):

@@ -1,4 +1,7 @@
-"""What a stack remembers of its template. It is a secret of the stack's namespace, and outlives `stack rm`."""
+"""Store and load the record of which app catalog template, and which options, a stack was installed with.
+
+The record is stored as a secret in the stack's namespace, and survives `stack rm`.
+"""
 
 from __future__ import annotations
 
@@ -22,13 +25,14 @@ from consensus.model.versions import MAX_BYTES
 
 _MARK = re.compile(r"^# From the template \S+, version (\w+)\.", re.MULTILINE)
 _ROUTE = re.compile(r"^ +- domain: (\S+)$", re.MULTILINE)
-"""A route as `Layout.write` writes it."""
+"""Matches a route in the format that `Layout.write` produces, and captures its domain."""
 
 
 class Version(Struct, frozen=True):
-    """The files as they came from the template with the `revision`, before the user's changes.
+    """The compose files generated from one `revision` of the template, before any changes by the user.
 
-    `domain` and `values` are those of the record at that time; None in versions that were stored before 0.7.0.
+    `domain` and `values` are copied from the `Record` at that time. They are None in versions stored before Hivemind
+    0.7.0.
     """
 
     revision: str
@@ -38,17 +42,20 @@ class Version(Struct, frozen=True):
 
 
 class Record(Struct, frozen=True, kw_only=True):
-    """The choices of the last installation.
+    """The options that were used for the most recent installation of a template.
 
     Attributes:
-        template: its id.
-        values: those that were given or generated, without the secret ones.
-        protect: None while nobody has decided, and the cluster is too small.
+        template: the template's id.
+        values: the given or generated variable values, excluding secret values.
+        protect: whether to replicate the stack's data; None while the user has not decided and the cluster is too
+            small.
         pooled: whether the volumes were created in the storage pool.
-        mounts: by service, the mount paths that replace wrong ones of the template.
-        ports: the published ports that replace those of the template.
-        exposed: by service, the image's ports, so that a route keeps its port while the image cannot be read.
-        versions: the last few, the newest first. A deploy that is taken back brings older files back.
+        mounts: by service, the mount paths that replace wrong mount paths in the template.
+        ports: the published ports that replace the template's ports.
+        exposed: by service, the ports that the image exposes, so that a route keeps its port while the image cannot be
+            read.
+        versions: the last few versions of the files, newest first. They are needed because a rollback restores older
+            files.
     """
 
     template: str
@@ -63,19 +70,25 @@ class Record(Struct, frozen=True, kw_only=True):
     versions: list[Version] = []
 
     def find_version(self, files: ComposeFiles | None) -> Version | None:
-        """Return the version that a stack's `files` come from: that of their first line, or else the newest."""
+        """Return the version that a stack's `files` are based on, as identified by their first-line marker.
+
+        Falls back to the newest version if no version matches.
+        """
         mark = _find_mark(files)
         return next((each for each in self.versions if _find_mark(each.files) == mark), next(iter(self.versions), None))
 
     def follow_rollback(self, files: ComposeFiles | None) -> Record:
-        """Return the record with the domain and values of the stack's `files`, which a rollback may have restored."""
+        """Return a copy of the record with the domain and values that belong to the stack's current `files`.
+
+        These can differ from the record's own, because a rollback may have restored older files.
+        """
         version = self.find_version(files)
         if version is None or version.domain is None or version.values is None:
             return self
         return replace(self, domain=version.domain, values=version.values)
 
     def describe_installed(self, files: ComposeFiles | None) -> Installed:
-        """Return what the stack with these `files` uses, or what it used before `stack rm`."""
+        """Return the hostnames and variables used by the stack with these `files`, or used before `stack rm`."""
         if (version := self.find_version(files)) is None:
             return Installed()
         lines = (files or version.files).variables.splitlines()
@@ -87,7 +100,7 @@ class Record(Struct, frozen=True, kw_only=True):
 
 
 def mark_files(files: ComposeFiles, template: str) -> ComposeFiles:
-    """Return `files` with a first line that tells them from those of other versions and choices."""
+    """Return `files` with a first-line marker comment that identifies the template version and options."""
     digest = hashlib.sha256(msgspec.msgpack.encode(files)).hexdigest()[:12]
     name = template.replace(" ", "-")
     return replace(
@@ -101,7 +114,10 @@ def _find_mark(files: ComposeFiles | None) -> str:
 
 
 def load_record(call: Call, stack: str) -> Record | None:
-    """Raises Conflict if the secret is something else, and Unavailable."""
+    """Return the stack's template record, or None if it has none.
+
+    Raises Conflict if the secret exists but is not a template record. May also raise Unavailable.
+    """
     value = open_secret(call, stack, TEMPLATE_SECRET)
     if value is None:
         return None
@@ -115,7 +131,10 @@ def load_record(call: Call, stack: str) -> Record | None:
 
 
 def plan_record(call: Call, stack: str, record: Record) -> dict[str, Operation]:
-    """Return the operation that stores `record`, by its title; none if it is stored. Raises InvalidRequest."""
+    """Return the operation that stores `record`, keyed by the operation's title.
+
+    The result is empty if the same record is already stored. Raises InvalidRequest.
+    """
     value = zstandard.compress(msgspec.msgpack.encode(record))
     if len(value) > MAX_BYTES:
         raise InvalidRequest(f"template: expected files of at most {MAX_BYTES // 1024} KiB when compressed")

@@ -1,4 +1,7 @@
-"""Recognises database servers, and finds their data directories. Pure."""
+"""Recognise the database servers in an app catalog template, and find their data directories.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,23 @@ from runtime.engine.image_facts import ImageFacts
 
 _POSTGRES_HOME = "/var/lib/postgresql"
 _VERSIONED_SINCE = 18
-"""From this version on, PostgreSQL's image has its `VOLUME` at `_POSTGRES_HOME`, with a directory for each version."""
+"""From this major version on, the PostgreSQL image has its `VOLUME` at `_POSTGRES_HOME`.
+
+Each PostgreSQL version then has its own subdirectory in that volume.
+"""
 _OLDEST_DUMPED = 12
 
 
 class Server(Struct, frozen=True):
-    """A database server.
+    """The storage layout and dump support of a database server.
 
     Attributes:
-        directory: where it writes its data.
-        root: where its image expects the volume.
-        preset: that of its dumps; None if it has none.
-        why_no_dump: the reason, if others of its kind have a preset.
-        is_assumed: whether `directory` depends on a version that neither the tag nor the image has told.
+        directory: the directory where the server writes its data.
+        root: the path where the server's image expects the volume to be mounted.
+        preset: the backup preset used to dump the database; None if there is no suitable preset.
+        why_no_dump: the reason why there is no preset, if other servers of the same kind have one.
+        is_assumed: whether `directory` is a guess, because it depends on a version that neither the tag nor the image
+            reveals.
         declares_root: whether the image is known to have a `VOLUME` at `root`.
     """
 
@@ -42,7 +49,10 @@ class Server(Struct, frozen=True):
 
 
 class _Kind(Struct, frozen=True):
-    """Patterns for the last part of the image's name, the server's program, and the option for its directory."""
+    """The regular expressions that recognise one kind of database server.
+
+    They match the last part of the image name, the server's executable, and the option that sets its data directory.
+    """
 
     images: str
     program: str
@@ -81,11 +91,15 @@ def is_below(path: str, folder: str) -> bool:
 
 
 def find_server(app: AppSpec, image: ImageFacts, settings: str) -> Server | None:
-    """Return the server that `app` runs; None for other programs. `settings` are its command and config files."""
+    """Return the database server that `app` runs, or None if it runs another program.
+
+    `settings` is the text of the app's command and configuration files.
+    """
     owner, name = repository(app.image).split("/")[-2:]
     words = list_start_words(app)
     for kind in _KINDS:
-        # Names such as `zulip-postgresql` also belong to clients, so these count only with a volume for the data.
+        # A partial name match such as `zulip-postgresql` may also be a client, so it only counts if a volume holds the
+        # data directory.
         is_named = re.fullmatch(kind.images, name)
         if not is_named and (kind.server.preset == "redis" or not re.search(rf"\b({kind.images})\b", name)):
             continue
@@ -111,7 +125,8 @@ def _describe_postgres(app: AppSpec, image: ImageFacts) -> Server:
     declared = image.env.get("PG_MAJOR", "")[:2]
     major = int(declared) if declared.isdecimal() else guess_major(app.image)
     if major is None:
-        # Official tags without a version are the newest one. For other images, the template is the only evidence.
+        # An official tag without a version number means the newest version. For other images, the template's mounts are
+        # the only evidence.
         mounts = {posixpath.normpath(each.mount_path) for each in app.volumes}
         is_versioned = repository(app.image) == "docker.io/library/postgres" or _POSTGRES_HOME in mounts
     else:

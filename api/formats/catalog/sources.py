@@ -1,6 +1,7 @@
-"""Fetches the collections of templates, and keeps their templates in memory.
+"""Fetch the sources (template collections) of the app catalog, and cache their templates in memory.
 
-The replicated state has the files of each source, so that all nodes offer the same, also without the network.
+The files of each source are stored in the replicated state, so that all nodes offer the same templates, even without
+internet access.
 """
 
 from __future__ import annotations
@@ -39,13 +40,16 @@ from runtime.pipelines.checkout import RefMissing, Repository
 from runtime.pipelines.git_urls import CheckoutFailed, check_url
 
 _MOST_PACKED_BYTES = 2 << 20
-"""The public collections have 170 and 310 KB."""
+"""The maximum compressed size of a source. For comparison, the public collections are 170 and 310 KB."""
 _RETRY_S = 300.0
-"""Without the network, each search would wait for it."""
+"""The delay before a failed fetch is retried.
+
+Without this delay, every search on a cluster without internet access would wait for the fetch to fail.
+"""
 
 
 class Catalog:
-    """One for each node, made at the first request."""
+    """A node's in-memory cache of the app catalog's templates, created on the first request."""
 
     def __init__(self, deps: Deps) -> None:
         self._templates: dict[str, tuple[CatalogSource, list[Template]]] = {}
@@ -53,7 +57,7 @@ class Catalog:
         self._fetching = trio.Lock()
 
     async def list_templates(self, call: Call, only: str = "", *, fetches: bool = True) -> list[Template]:
-        """Return the templates of all sources, or `only` of one, in the order of `list_sources`."""
+        """Return the templates of all sources, or of the source named `only`, in the order of `list_sources`."""
         if fetches and any(only in ("", each.name) for each in list_sources(call) if not each.files):
             async with self._fetching, trio.open_nursery() as nursery:
                 for source in list_sources(call):
@@ -69,7 +73,7 @@ class Catalog:
         return found
 
     def list_warnings(self, call: Call) -> list[str]:
-        """Return why sources are missing."""
+        """Return a warning for each source that could not be fetched, with the reason."""
         missing = (each.name for each in list_sources(call) if not each.files and each.name in self._failures)
         return [f"source {name} cannot be fetched: {self._failures[name][1]}" for name in missing]
 
@@ -77,7 +81,7 @@ class Catalog:
         """Return the template ``NAME`` or ``SOURCE/NAME``. Raises NotFound."""
         only, _, name = reference.rpartition("/")
         seen: list[Template] = []
-        # One after the other, so that a team's own template needs no network.
+        # Search the sources one at a time, so that finding a team's own template needs no network access.
         for source in (each for each in list_sources(call) if only in ("", each.name)):
             seen += await self.list_templates(call, source.name)
             if usable := [each for each in seen if each.item.name.lower() == name.lower() and not each.item.problem]:
@@ -94,7 +98,8 @@ class Catalog:
             return
         try:
             command = SetCatalogSource((await read_source(call, source, None))[0], is_first=True)
-            # Not by `call.propose`: whoever may search needs this, also with a role for one namespace.
+            # Don't use `call.propose`: every user who may search must be able to trigger this fetch, even with a role
+            # limited to one namespace.
             origin = Origin(user_id=call.identity.user_id, address=call.address, action=call.route.name, target="")
             await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s, origin=origin)
         except (ApiError, Unavailable, OutcomeUnknown) as error:
@@ -102,7 +107,10 @@ class Catalog:
 
 
 def list_sources(call: Call) -> list[CatalogSource]:
-    """Return the team's sources, and then the public ones. Those that were never fetched have no `files`."""
+    """Return the team's own catalog sources, followed by the public sources.
+
+    A source that has never been fetched has no `files`.
+    """
     rows, public = call.state.catalog_sources, call.deps.settings.public_catalogs
     stored = [rows[name] for name in sorted(rows) if name not in public]
     stored += [rows.get(name, CatalogSource(name=name, url=url)) for name, url in public.items()]
@@ -121,7 +129,7 @@ def describe_source(source: CatalogSource) -> CatalogSourceItem:
 
 
 def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSource:
-    """Return the source `name` with the settings in `body`. Raises InvalidRequest."""
+    """Return the source `name` with the settings in `body` applied. Raises InvalidRequest."""
     if body.template_files is not None:
         if given := [field for field in ("url", "branch", "repository_secret") if getattr(body, field)]:
             raise InvalidRequest(f"{given[0]}: expected none beside `template_files`, which are those of a folder")
@@ -131,7 +139,7 @@ def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSour
     if not url:
         why = "is a folder, which is updated by adding it again" if before.files else "does not exist yet"
         raise InvalidRequest(f"url: required, or else `template_files`: source {name!r} {why}")
-    # The login of one repository is not sent to the next.
+    # Drop the old settings if the URL changes, so that one repository's credentials are never sent to another.
     kept = before if url == before.url else CatalogSource(name=name)
     branch = kept.branch if body.branch is None else body.branch
     if branch and not is_ref(branch):
@@ -143,7 +151,11 @@ def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSour
 async def read_source(
     call: Call, source: CatalogSource, files: Mapping[str, str] | None
 ) -> tuple[CatalogSource, list[Template]]:
-    """Return `source` with `files`, or else with those of its repository, and its templates. Raises ApiError."""
+    """Read a catalog source, and return the updated source and its templates.
+
+    The templates are read from `files` if given, and otherwise fetched from the source's Git repository. Raises
+    ApiError.
+    """
     if call.state.feature_level < CATALOG:
         raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
     field, commit = "url" if files is None else "template_files", ""

@@ -1,4 +1,4 @@
-"""A template, and the choice of its reader."""
+"""Represent and search app catalog templates, and pick the parser for their format (Coolify or Dokploy)."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _LICENCES = {
 
 
 class Template(Struct, frozen=True, kw_only=True):
-    """A template of either format.
+    """An app catalog template in Coolify or Dokploy format.
 
     Attributes:
-        files: their texts, by name.
-        words: all that a search looks at, in lower case.
+        files: the text of each of the template's files, by file name.
+        words: all the searchable text of the template, in lower case.
     """
 
     item: TemplateItem
@@ -38,12 +38,12 @@ class Template(Struct, frozen=True, kw_only=True):
 
     @property
     def revision(self) -> str:
-        """Changes with the files that make the project."""
+        """A hash of the files that define the compose project, excluding metadata and instructions."""
         texts = [text for name, text in sorted(self.files.items()) if name not in (META, INSTRUCTIONS)]
         return hashlib.sha256(msgspec.msgpack.encode(texts)).hexdigest()[:12]
 
     def lay_out(self, values: Values) -> Layout:
-        """Return the project. Raises BrokenTemplate."""
+        """Build the template's compose project, using `values` for its variables. Raises BrokenTemplate."""
         if self.item.problem:
             raise BrokenTemplate(self.item.problem)
         try:
@@ -59,7 +59,7 @@ class Template(Struct, frozen=True, kw_only=True):
 
 
 def list_templates(source: str, files: Mapping[str, str]) -> list[Template]:
-    """Return the templates in `files`, which are as `folders.read_templates` returns them."""
+    """Return the templates in `files`, which must have the format that `folders.read_templates` returns."""
     grouped: dict[str, dict[str, str]] = {}
     for path, text in sorted(files.items()):
         name, _, file = path.partition("/")
@@ -72,14 +72,17 @@ def list_templates(source: str, files: Mapping[str, str]) -> list[Template]:
 
 
 def name_licence(files: Mapping[str, str]) -> str:
-    """Return the short name of the licence among `files`, or else its first line; "" if they have none."""
+    """Return the short name of the licence in `files`, such as "MIT".
+
+    For an unrecognised licence, return its first line. Return "" if there is no licence file.
+    """
     text = files.get(LICENCE, "").strip()[:200]
     known = (name for pattern, name in _LICENCES.items() if re.search(pattern, text))
     return next(known, clean_line(text.partition("\n")[0], 80))
 
 
 def clean_line(text: str, longest: int) -> str:
-    """Return a stranger's text as one line, without the characters that terminals obey."""
+    """Sanitise untrusted text: collapse it to one line, strip terminal control characters, and truncate it."""
     line = " ".join(text[: 2 * longest].split())
     return (line if line.isprintable() else "".join(filter(str.isprintable, line)))[:longest]
 
@@ -112,7 +115,7 @@ def _describe(source: str, name: str, files: Mapping[str, str], licence: str) ->
 
 
 def search_templates(templates: Iterable[Template], text: str) -> list[Template]:
-    """Return the templates that have all words of `text`: first those with these words in their names."""
+    """Return the templates that match all words in `text`, with matches in the template name ranked first."""
     words = text.lower().split()
     whole = "-".join(words)
 

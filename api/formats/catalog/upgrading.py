@@ -1,4 +1,4 @@
-"""Finds newer images for the stacks from templates, and upgrades a stack to them."""
+"""Find newer images for stacks that were installed from app catalog templates, and upgrade those stacks."""
 
 from __future__ import annotations
 
@@ -33,14 +33,17 @@ from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 
 CACHE_S = 6 * 3600.0
-"""An open dashboard lists the stacks twice a minute, and Docker Hub may count each lookup as a pull."""
+"""How long the result of a registry lookup is cached.
+
+An open dashboard lists the stacks twice a minute, and Docker Hub may count each lookup as an image pull.
+"""
 RETRY_S = 900.0
 
 
 class _Lookup(Struct, frozen=True):
-    """The registries' responses for a stack while it had the `running` tags and digests.
+    """The cached registry responses for a stack, valid while it runs the tags and digests in `running`.
 
-    `identical`: the pairs of app and tag for which the digest in `found` means the running image.
+    `identical` holds the (app, tag) pairs for which the digest in `found` refers to the same image as the running one.
     """
 
     running: frozenset[tuple[str, str]]
@@ -51,7 +54,7 @@ class _Lookup(Struct, frozen=True):
 
 
 class _Lookups:
-    """This node's last lookup for each stack."""
+    """This node's cache of the most recent registry lookup for each stack."""
 
     def __init__(self, deps: Deps) -> None:
         self._resolve = deps.resolve_image
@@ -85,14 +88,17 @@ class _Lookups:
 
 
 async def find_newer_images(call: Call, stack: str, *, refresh: bool) -> tuple[list[NewerImage], list[str]]:
-    """Return the newer images of a stack, and warnings about the tags that could not be checked."""
+    """Return the newer images available for a stack, and warnings about tags that could not be checked."""
     specs = _list_specs(call.state, stack)
     lookup = await call.services.get_shared(_Lookups).look_up(call, stack, specs, refresh=refresh)
     return _compare(call.state, specs, lookup), lookup.problems
 
 
 async def upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswer:
-    """Deploy the running specs with new digests. This needs no template, and changes no setting. Raises ApiError."""
+    """Upgrade a stack by redeploying its running specs with the newest digests of their image tags.
+
+    This does not read the template, and changes no settings. Raises ApiError.
+    """
     call.identity.authorise_in(SEE_ENV, body.name)
     return await replanning(call, body.name, lambda: _upgrade_once(call, body))
 
@@ -105,7 +111,8 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
         raise Conflict(f"name: stack {stack!r} is not from a template; use `hivemind stack deploy --pull always`")
     lookup = await call.services.get_shared(_Lookups).look_up(call, stack, specs, refresh=True)
     if lookup.problems and any(digest and tag not in lookup.found for tag, digest in lookup.running):
-        # The images of one application often work only in matching versions. Unpinned ones may be local.
+        # Refuse a partial upgrade, because the images of one application often only work in matching versions. Unpinned
+        # images are exempt, since they may exist only locally.
         raise Conflict(f"stack {stack!r} was not upgraded: {'; '.join(lookup.problems)}")
     # The stack may have changed during the lookup.
     specs = _list_specs(call.state, stack)
@@ -147,7 +154,7 @@ def _list_specs(state: State, stack: str) -> list[AppSpec]:
 
 
 def _map_running(spec: AppSpec) -> dict[str, str]:
-    """Return the digests of the tags that a deploy would look up."""
+    """Return the running digest of each image tag in `spec` that a deploy would look up in a registry."""
     return {tag: map_tags(spec)[tag].digest for tag in list_unresolved_images(unpin(spec))}
 
 

@@ -1,4 +1,4 @@
-"""The passwords, domains and settings of an installation."""
+"""Provide the variable values (passwords, domains and settings) for installing an app catalog template."""
 
 from __future__ import annotations
 
@@ -26,11 +26,13 @@ _NO_DOMAIN = "example.com"
 
 
 class Installed(msgspec.Struct, frozen=True):
-    """What an installed stack uses, and must keep even where a new install would get something else.
+    """The hostnames and variables that an installed stack already uses.
+
+    An update must keep them, even where a fresh installation would get different values.
 
     Attributes:
-        hosts: those of the routes that it got from its template.
-        variables: the lines of its ``.env``.
+        hosts: the hostnames of the routes that the stack got from its template.
+        variables: the lines of the stack's ``.env`` file.
     """
 
     hosts: frozenset[str] = frozenset()
@@ -38,15 +40,16 @@ class Installed(msgspec.Struct, frozen=True):
 
 
 class Values:
-    """Gives a reader the value of each variable, and notes which ones it has asked for.
+    """Supplies variable values to a template parser, and records which variables the parser requested.
 
-    The text of a secret is a reference (`consensus.model.secret_references`), so that the files do not hold it.
+    For a secret variable, the returned text is a reference to the secret (see `consensus.model.secret_references`), so
+    that the generated files never contain the value.
 
     Attributes:
-        plain, secret: the values that were given or generated, with those of earlier installations.
-        variables: those that were asked for, by name.
-        hosts: the domains that were given out.
-        can_use_domain: whether the template has routes that it gets only with a domain.
+        plain, secret: the given or generated values, including values from earlier installations.
+        variables: the variables that were requested, by name.
+        hosts: the hostnames that were handed out to the parser.
+        can_use_domain: whether the template has optional routes, which are only added if a domain is given.
     """
 
     def __init__(
@@ -70,14 +73,17 @@ class Values:
         self._given = given
 
     def generate(self, name: str, make: Callable[[], str], *, is_secret: bool = True) -> str:
-        """Return the text for a variable whose first value `make` returns."""
+        """Return the text for a generated variable, calling `make` if the variable has no value yet."""
         self.variables[name] = TemplateVariable(name=name, is_generated=True, is_secret=is_secret)
         known = self._find(name, is_secret)
         with branch(f"{self.stack}/{name}"):
             return self._keep(name, make(), is_secret) if known is None else known
 
     def choose(self, name: str, default: str, *, is_required: bool = False) -> str:
-        """Return the text for a setting. A required one that has no value gets a placeholder: see `missing`."""
+        """Return the text for a user-configurable variable: its given or stored value, or else `default`.
+
+        A required variable without a value gets a placeholder, and is listed in `missing`.
+        """
         is_secret = _SECRET.search(name) is not None
         variable = TemplateVariable(name=name, default=default, is_required=is_required, is_secret=is_secret)
         if is_required or name not in self.variables:
@@ -86,24 +92,24 @@ class Values:
         return (known or "1") if is_required else default if known is None else known
 
     def name_host(self, name: str, label: str) -> str:
-        """Return the domain in the variable `name`: the app's own, or with a `label` a name below it."""
+        """Return the hostname for the variable `name`: the app's domain, or a subdomain if `label` is given."""
         label = re.sub(r"[^a-z0-9]+", "-", label.lower())[:63].strip("-")
         host = self.choose(name, f"{label}.{self.shown_domain}") if label else self.shown_domain
         self.hosts.add(host)
         return host
 
     def offer_domain(self) -> bool:
-        """Return whether there is a domain, for routes that a template can be installed without."""
+        """Record that the template has optional routes, and return whether a domain is available for them."""
         self.can_use_domain = True
         return bool(self.domain or self.hosts)
 
     def reveal(self, text: str) -> str:
-        """Return `text` with the values of its references."""
+        """Return `text` with its secret references replaced by the secret values."""
         return expand(text, {PREFIX + name: value for name, value in self.secret.items()})
 
     @property
     def missing(self) -> list[TemplateVariable]:
-        """The required variables without a value, after ``domain`` if that is needed and missing."""
+        """The required variables that have no value. ``domain`` comes first if it is needed and was not given."""
         domain = [TemplateVariable(name="domain", is_required=True)] if self.hosts and not self.domain else []
         required = (each for each in self.variables.values() if each.is_required)
         return [*domain, *(each for each in required if not self._find(each.name, each.is_secret))]
@@ -128,7 +134,7 @@ class Values:
 
 
 def is_within(host: str, domain: str) -> bool:
-    """Return whether `host` is `domain` or a name below it."""
+    """Return whether `host` is `domain` or one of its subdomains."""
     return f".{host}".endswith(f".{domain}")
 
 
@@ -142,7 +148,7 @@ def make_text(length: int, alphabet: str = LETTERS) -> str:
 
 
 def make_user(length: int, alphabet: str = LOWERCASE) -> str:
-    """Return a random name that begins with a letter, as databases and Linux want it."""
+    """Return a random user name that begins with a letter, as databases and Linux require."""
     return RANDOM.choice(string.ascii_lowercase) + make_text(length - 1, alphabet)
 
 
@@ -155,7 +161,10 @@ def make_hex(length: int) -> str:
 
 
 def sign_token(claims: Mapping[str, Any], key: str) -> str:
-    """Return a JWT with HS256. PyJWT objects to the short keys that some templates have."""
+    """Return a JWT signed with HS256.
+
+    PyJWT is not used because it objects to the short keys that some templates have.
+    """
 
     def encode(data: bytes) -> bytes:
         return base64.urlsafe_b64encode(data).rstrip(b"=")

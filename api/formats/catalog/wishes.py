@@ -1,4 +1,7 @@
-"""What the apps of a template want of their machines, and how to log in to them. Pure."""
+"""Describe the host access that an app catalog template requires, and find its apps' initial logins.
+
+Host access includes privileged containers, devices, host paths and host ports. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ _OF_SERVERS = re.compile(r"DB|DATABASE|SQL|POSTGRES|^PG(?!ADMIN)|REDIS|MONGO|SMT
 
 
 def list_wants(state: State, stack: str, wanted: Wanted) -> list[str]:
-    """Return a sentence for each thing that needs an admin, and for each port that is opened on the machines."""
+    """Return a sentence for each setting that needs an admin's permission, and for the host ports opened."""
     scene, found = Scene(state, stack, EVERYWHERE), []
     for name, app in wanted.apps.items():
         found += [f"{name} wants {_explain(finding)}." for finding in find_restricted(app, scene)]
@@ -59,7 +62,10 @@ def _explain(finding: Finding) -> str:
 
 
 def list_logins(wanted: Wanted) -> Iterator[tuple[str, str, str]]:
-    """Yield the service, name and text of the variables that look like the first account of an app with a domain."""
+    """Yield `(service, name, value)` for each environment variable that looks like an app's initial login.
+
+    Only apps that have a route are considered.
+    """
     for service, app in wanted.apps.items():
         for name, text in app.env.items() if app.routes else ():
             upper = name.upper()

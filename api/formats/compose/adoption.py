@@ -1,4 +1,8 @@
-"""Plans the adoption of a compose project: compares it with the stack, and refuses what would do harm."""
+"""Plan an adoption, in which a project running under `docker compose` is taken over as a Hivemind stack.
+
+The plan compares the project's containers with the stack that would replace them. It reports the differences, and
+refuses the adoption if it would do harm, such as losing data.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,10 @@ def _authorise(call: Call) -> None:
 
 
 async def describe_inputs(call: Call, stack: str, directory: str, services: Collection[str]) -> AdoptionInputs:
-    """Raises ApiError."""
+    """Return what a client needs to prepare an adoption: the project's node, shared paths and images.
+
+    Raises ApiError.
+    """
     _authorise(call)
     if (found := await survey_project(call, stack, directory, services)) is None:
         return AdoptionInputs()
@@ -76,9 +83,10 @@ async def describe_inputs(call: Call, stack: str, directory: str, services: Coll
 async def plan_adoption(
     call: Call, stack: str, wanted: Wanted, request: AdoptionRequest | None, services: Collection[str], *, prune: bool
 ) -> tuple[Wanted, Adoption | None]:
-    """Return the objects of the deploy, and its adoption; None if that has happened already. Raises ApiError.
+    """Return the objects to deploy and the adoption plan, which is None if the project is already adopted.
 
-    The objects have a note for each difference from the project. `services` are those of the file.
+    The returned objects include a note for each difference from the running project. `services` holds the service names
+    in the compose file. Raises ApiError.
     """
     _authorise(call)
     options = request or AdoptionRequest()
@@ -117,7 +125,7 @@ async def plan_adoption(
     ]
     held = set(image_pins.pin_held_images(state, wanted.workloads, stack).resolved)
     taken = held | await _list_registry_namesakes(call, stack, node_id, survey)
-    # An older client has built every service that has `build`.
+    # An older client sends no `request`, and has built every service that has `build`.
     wanted = keep_images(wanted, survey, taken, built=held if request is None else request.built_images)
     return replace(wanted, notes=(*wanted.notes, *dict.fromkeys(notes))), adoption
 
@@ -142,7 +150,10 @@ def _list_uses(state: State, stack: str, node_id: str, survey: ProjectSurvey) ->
 def _describe_project(
     state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey
 ) -> AdoptedProject | None:
-    """Return the record of the project; None below its feature level. Raises ApiError if the adoption needs one."""
+    """Return the record to store about the adopted project, or None if the cluster's feature level is too low.
+
+    Raises ApiError if the feature level is too low but this adoption cannot work without the record.
+    """
     name = survey.containers[0].project or stack
     own = {each.directory for each in survey.containers}
     namesakes = {each.directory for each in survey.neighbours if each.project == name and not each.is_one_off} - own
@@ -161,7 +172,10 @@ def _describe_project(
 
 
 async def _list_registry_namesakes(call: Call, stack: str, node_id: str, survey: ProjectSurvey) -> set[str]:
-    """Return the node's built or loaded images whose names another node would resolve in a registry."""
+    """Return the project's locally built or loaded images whose names also exist in a registry.
+
+    Another node would resolve such a name to the registry's image instead of the local image.
+    """
     if node_id == call.deps.nodes.node_id:
         return set()
     local = {it.image for it in survey.containers if not survey.inspections[it.engine_id].image.get("RepoDigests")}
@@ -184,7 +198,7 @@ def _note_connections(
 
 
 def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Note]:
-    """Yield the files that the project was started with, and that the client has not read."""
+    """Yield a note about compose or env files that the project was started with but this deploy lacks."""
     kinds = (("config_files", request.files, "-f"), ("environment_file", [*request.env_files, ".env"], "--env-file"))
     for each in survey.containers if request.files else ():
         labels = get_field(survey.inspections[each.engine_id].container, "Config.Labels") or {}
@@ -202,7 +216,7 @@ def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Not
 
 
 def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
-    """Yield how each service differs from its containers."""
+    """Yield a note for each service whose configuration differs from its existing containers."""
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None or each.is_one_off:
@@ -213,7 +227,7 @@ def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 
 def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
-    """Yield refusals for databases and uploads in the containers' own layers, which are not copied."""
+    """Yield a refusal for each database or upload folder in a container's writable layer, which is not copied."""
     successors = map_successors(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None:
@@ -242,7 +256,7 @@ def _advise_folder(container: str, path: str) -> str:
 
 
 def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
-    """Yield the services of which the stack runs another number of containers than the project does."""
+    """Yield a note for each service whose number of running containers the adoption would change."""
     running = Counter(each.service.lower() for each in survey.containers if each.is_running)
     present = {each.service.lower(): each.name for each in survey.containers}
     for name, app in wanted.apps.items():
@@ -259,7 +273,7 @@ def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
 
 
 def _note_services(wanted: Wanted, containers: Sequence[ProjectContainer], *, prune: bool) -> Iterator[Note]:
-    """Yield notes on the running containers that nothing replaces."""
+    """Yield a note for each running container that has no replacement in the stack."""
     successors = map_successors(wanted)
     for each in (each for each in containers if each.is_running):
         place = f"services.{each.service}"

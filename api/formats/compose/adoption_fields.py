@@ -1,8 +1,9 @@
-"""Compares a container of a compose project with the service that replaces it, field by field. Pure.
+"""Field-by-field comparison of a compose container with the stack service that replaces it. Pure.
 
-`FIELDS` classifies every field of Docker's inspection as preserved, harmless, or a possible difference. A field that it
-lacks, as of a newer Docker, counts as a difference if it is set. The texts name settings and variables, but never
-their values, which may be secret.
+This is part of adoption, in which a stack takes over a running docker compose project. `FIELDS` classifies every field
+of `docker inspect` as preserved, harmless, or a possible difference. An unlisted field, such as one from a newer
+Docker, counts as a difference if it is set. Messages name settings and variables, but never their values, which may be
+secret.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ _TOOL_LABELS = ("com.docker.", "desktop.docker.", "io.podman.", "hivemind.")
 
 
 class Pair(Struct, frozen=True):
-    """A container with its image, and its successor. `names`: the DNS names that the stack has for the successor."""
+    """An existing container with its image, and the stack container that replaces it.
+
+    `names` holds the DNS names of the replacement in the stack.
+    """
 
     old: Inspection
     new: Successor
@@ -42,30 +46,33 @@ class Pair(Struct, frozen=True):
 
 
 class Preserved(Struct, frozen=True):
-    """The stack gets the value, or the adoption is refused. `how` says which part of the plan ensures that."""
+    """A field whose value the stack keeps, or else the adoption is refused. `how` says what ensures that."""
 
     how: str
 
 
 class Harmless(Struct, frozen=True):
-    """The value changes, or is lost, without an effect on the service."""
+    """A field whose value may change or be lost without affecting the service."""
 
     why: str
 
 
 class Compared(Struct, frozen=True):
-    """The value can differ. `describe` gets it, and yields each difference."""
+    """A field whose value can differ. `describe` receives the old value and yields each difference."""
 
     describe: Callable[[Any, Pair], Iterable[str]]
 
 
 def _equal(key: str, wanted: Callable[[Pair], Any], read: Callable[[Any], Any] = lambda value: value) -> Compared:
-    """Compare with the successor's value. `key` is the setting's name in compose files. All empty values are equal."""
+    """Build a rule that reports a field if its value differs in the replacement container.
+
+    `key` is the setting's name in compose files. All empty values count as equal.
+    """
     return Compared(lambda value, pair: [f"`{key}` differs"] * ((read(value) or None) != (wanted(pair) or None)))
 
 
 def _lost(key: str, *defaults: object) -> Compared:
-    """A setting that no stack has."""
+    """Build a rule for a setting that stacks do not support: any non-default value is reported as lost."""
     return Compared(lambda value, _: [f"`{key}` is lost"] * bool(value and value not in defaults))
 
 
@@ -109,7 +116,7 @@ def _find_entrypoint(pair: Pair) -> list[str]:
 
 
 def _find_command(pair: Pair) -> list[str]:
-    """An entrypoint in the file also drops the image's command."""
+    """Return the replacement's command. An entrypoint in the compose file discards the image's command."""
     entrypoint, command = command_line(pair.new.container)
     return list(command or (() if entrypoint else pair.get_default("Cmd") or ()))
 
@@ -128,13 +135,13 @@ def _compare_health(value: Any, pair: Pair) -> Iterator[str]:
 
 
 def _has_own_network(pair: Pair) -> bool:
-    """Return whether the hostname and the ports of the successor's app are those of this container."""
+    """Return whether the container has its own network namespace, so its hostname and ports can be compared."""
     mode = get_field(pair.old.container, "HostConfig.NetworkMode") or ""
     return not mode.startswith("container:") and pair.new.workload.network_mode != "host"
 
 
 def _compare_hostname(value: Any, pair: Pair) -> Iterator[str]:
-    """The default hostname is preserved; see `list_hostnames`."""
+    """Report a changed hostname. Docker's default hostname is preserved; see `list_hostnames`."""
     spec, is_default = pair.new.workload, value == pair.old.container.get("Id", "")[:12]
     if _has_own_network(pair) and (None if is_default else value or None) != spec.hostname:
         yield "`hostname` differs"
@@ -193,7 +200,10 @@ def _split_host(entry: str) -> str:
 
 
 def _select_host(mode: str | None) -> str:
-    """Other modes are private, or join a container, which `adoption_neighbours` checks."""
+    """Return `mode` if it is "host" or "none", and "" otherwise.
+
+    Other modes are private, or join another container's namespace, which `adoption_neighbours` checks.
+    """
     return mode if mode in ("host", "none") else ""
 
 
@@ -359,11 +369,14 @@ FIELDS: Mapping[str, Preserved | Harmless | Compared] = {
 }
 _SECTIONS = ("Config", "HostConfig", "NetworkSettings")
 _OF_SHARED_NETWORK = tuple(f"HostConfig.{name}" for name in ("Dns", "ExtraHosts", "Sysctls", "NetworkMode"))
-"""A sidecar has these from its app."""
+"""Fields that a sidecar inherits from its app, because they share a network namespace."""
 
 
 def _has_other_security(value: Any, pair: Pair) -> bool:
-    """Docker adds `label=disable` itself, replaces a seccomp file by its content, and drops `systempaths`."""
+    """Return whether the security options differ, comparing only their names.
+
+    Docker adds `label=disable` itself, replaces a seccomp file's path with its content, and drops `systempaths`.
+    """
 
     def select(options: Iterable[str]) -> set[str]:
         names = (option.replace(":", "=").partition("=")[0] for option in options)
@@ -373,14 +386,17 @@ def _has_other_security(value: Any, pair: Pair) -> bool:
 
 
 def _has_other_swap(value: int, pair: Pair) -> bool:
-    """The translation notes that Docker's default, twice the memory limit, is lost."""
+    """Return whether the swap limit differs.
+
+    Losing Docker's default, twice the memory limit, does not count: the compose translation already warns about that.
+    """
     limit = pair.new.container.memswap_limit
     default = 2 * (get_field(pair.old.container, "HostConfig.Memory") or 0)
     return value not in (0, -1, default) if limit is None else value != memory_bytes(limit)
 
 
 def list_fields(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield the values of a container's inspection, with paths as in `FIELDS`."""
+    """Yield each field of a container's `docker inspect` output as (path, value), with paths as in `FIELDS`."""
     for key, value in document.items():
         if key in _SECTIONS:
             yield from ((f"{key}.{name}", each) for name, each in (value or {}).items())
@@ -391,7 +407,7 @@ def list_fields(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def list_differences(pair: Pair) -> list[str]:
-    """Return how the successor differs from the container, apart from its image and its mounts."""
+    """List how the replacement differs from the existing container, ignoring the image and the mounts."""
     found: list[str] = []
     present = list(list_fields(pair.old.container))
     # Docker omits some fields that are not set.

@@ -1,6 +1,7 @@
-"""Gives the services of an adoption the images that the project's containers run. Pure.
+"""Pins a stack that adopts a running docker compose project to the images already in use. Pure.
 
-A move is no upgrade: a tag may have moved since the containers were created, and a newer image can migrate data.
+Adoption must not upgrade anything: a tag may have moved since the containers were created, and a newer image could
+migrate the data.
 """
 
 from __future__ import annotations
@@ -26,10 +27,10 @@ C = TypeVar("C", bound=WorkloadSpec | SideContainer)
 def keep_images(
     wanted: Wanted, survey: ProjectSurvey, taken: Collection[str], *, built: Collection[str] = ()
 ) -> Wanted:
-    """Return `wanted` with the running images, and with notes on the services that get other ones.
+    """Return `wanted` pinned to the running images, with a warning for each service whose image changes.
 
-    `taken`: the names that the cluster would resolve to another image than the node's own. `built`: the images that
-    the deploy has built.
+    `taken` lists the image names that the cluster would resolve to a different image than the node's local one. `built`
+    lists the images that this deploy has built.
     """
     notes: list[Note] = []
     containers = sorted(survey.containers, key=lambda each: not each.is_running)
@@ -80,5 +81,5 @@ def _find_runner(image: str, containers: Sequence[ProjectContainer]) -> ProjectC
 
 
 def _normalise(image: str) -> tuple[str, str]:
-    """Return the repository, with the digest or else the tag."""
+    """Return an image reference as (repository, digest), or as (repository, tag) if it has no digest."""
     return repository(image), digest_in(image) or tagged(image).rpartition(":")[2]

@@ -1,7 +1,9 @@
-"""Finds the connections that an adoption would cut, and an order in which connected projects can move. Pure.
+"""Finds the network connections that break when a stack adopts a running docker compose project. Pure.
 
-A stack's containers are in the cluster's networks, and not in Docker's. So they reach a neighbour by name again only
-once that has become a stack, too. Docker does not record who talks to whom, so every shared network counts.
+A stack's containers join the cluster's networks instead of Docker's. They can therefore resolve a neighbour (a
+container outside the project) by name only after the neighbour has been adopted too, so this module also suggests an
+order for adopting connected projects. Docker does not record which containers communicate, so every shared network
+counts as a connection.
 """
 
 from __future__ import annotations
@@ -30,9 +32,9 @@ def list_disconnections(
     stacks_by_network: Mapping[str, Collection[str]],
     node_address: str,
 ) -> list[Note]:
-    """Return a refusal for each way in which a container would lose a service.
+    """Return a refusal for each connection between containers that the adoption would break.
 
-    `stacks_by_network`: the other stacks in each of the cluster's networks.
+    `stacks_by_network` maps each cluster network to the other stacks in it.
     """
     # The stack also starts the services that are stopped now.
     own = [each for each in survey.containers if each.is_running or each.service.lower() in successors]
@@ -47,7 +49,10 @@ def list_disconnections(
 
 
 def note_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str]) -> Iterator[Note]:
-    """Yield warnings about containers that would miss the project at their next start. `adopted` projects have none."""
+    """Warn about stopped containers that will be unable to reach the stack when they next start.
+
+    Containers of the already `adopted` projects are skipped.
+    """
     stopped = [each for each in survey.neighbours if not (each.is_running or each.stack or each.project in adopted)]
     for network in sorted({name for each in survey.containers for name in each.networks}):
         if names := [each.name for each in stopped if network in each.networks]:
@@ -55,10 +60,12 @@ def note_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str]) -> 
 
 
 def order_group(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> list[str]:
-    """Return the projects that networks connect to `own`, with it, in the order of their adoption; [] if none.
+    """Return the order in which to adopt the project `own` and all projects that share networks with it.
+
+    Returns [] if no other project is connected.
 
     Servers come before their clients and proxies last, since many programs exit if a name does not resolve at their
-    start. A client is known by its variables and arguments, which name the server.
+    start. A client is recognised by variables or arguments that name the server.
     """
     group, left = list(own), [each for each in others if each.project]
     while joined := {_identify(each) for each in left if any(each.networks.keys() & it.networks for it in group)}:
@@ -144,7 +151,10 @@ def _note_attachments(own: Sequence[ProjectContainer], others: Sequence[ProjectC
 def _note_traefik(
     survey: ProjectSurvey, own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]
 ) -> Iterator[Note]:
-    """In the host's network, Traefik reaches the containers of all networks, and finds them by their labels."""
+    """Yield a refusal for each container that would lose its route from a host-network Traefik.
+
+    In the host's network, Traefik reaches the containers of all networks, and discovers them by their labels.
+    """
     proxies = [each for each in others if runs_traefik(each.image) and not each.networks]
     for each in own if proxies else ():
         labels = get_field(survey.inspections[each.engine_id].container, "Config.Labels") or {}
@@ -162,7 +172,10 @@ def _note_unjoined(
     successors: Mapping[str, Successor],
     stacks_by_network: Mapping[str, Collection[str]],
 ) -> Iterator[Note]:
-    """Yield the networks that a container has and its service lacks, as after `docker network connect`."""
+    """Yield a refusal for each network with peers that a container is in but the compose file omits.
+
+    This happens after `docker network connect`.
+    """
     for each in own:
         if (new := successors.get(each.service.lower())) is None:
             continue
@@ -180,7 +193,10 @@ def _note_unjoined(
 def _note_own_ports(
     survey: ProjectSurvey, own: Sequence[ProjectContainer], successors: Mapping[str, Successor], node_address: str
 ) -> Iterator[Note]:
-    """Yield the services that reach another one through the host. Its ports open only when all services are up."""
+    """Yield a refusal for each service that connects to another service through a published host port.
+
+    The stack opens its host ports only after all services are up.
+    """
     for each in {each.service: each for each in own}.values():
         if (new := successors.get(each.service.lower())) is None:
             continue
@@ -191,7 +207,7 @@ def _note_own_ports(
         hosts |= {name for name, address in spec.extra_hosts.items() if address in ("host-gateway", node_address)}
         hosts |= {"localhost", "127.0.0.1"} if spec.network_mode == "host" else set()
         words = list_words(texts)
-        # A web address with the node's address is usually meant for browsers.
+        # An HTTP or WebSocket URL with the node's address is usually meant for browsers.
         if hosts.isdisjoint(words) and node_address not in list_words(_WEB_URL.sub("", text) for text in texts):
             continue
         servers = {other.workload.name: other.workload for other in successors.values() if other.workload is not spec}

@@ -1,8 +1,8 @@
-"""Decides which data of a compose project goes to which volume of the stack that adopts it. Pure.
+"""Plans which data of a docker compose project is copied to which volume of the adopting stack. Pure.
 
-A volume gets what the service's container has at the same path. One that no container has there gets the Docker volume
-that docker compose would use for it, or the folder with its source path. Every writable mount is
-copied or used in place, or else the adoption is refused.
+A volume receives the data that the service's existing container has mounted at the same path. If no container has a
+mount there, the volume receives the Docker volume that docker compose would use for it, or the project folder with the
+same source path. Every writable mount must be copied or used in place; otherwise the adoption is refused.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _MAX_PREFIX = 44
 
 
 class Successor(Struct, frozen=True):
-    """The container that replaces a service: the main one of `workload`, or its sidecar `name`."""
+    """The stack container that replaces a compose service: the main container of `workload`, or sidecar `name`."""
 
     workload: WorkloadSpec
     name: str
@@ -45,7 +45,7 @@ class Successor(Struct, frozen=True):
 
 
 def map_successors(wanted: Wanted) -> dict[str, Successor]:
-    """Return the stack's containers by the names of their services, in lower case."""
+    """Return the stack's containers, keyed by lower-case service name."""
     found = {}
     for spec in wanted.workloads:
         found[spec.name] = Successor(spec, "", spec)
@@ -54,13 +54,14 @@ def map_successors(wanted: Wanted) -> dict[str, Successor]:
 
 
 class Surroundings(Struct, frozen=True, kw_only=True):
-    """What the plan needs besides the project and the file.
+    """Inputs of the copy plan other than the compose project and its file.
 
     Attributes:
-        existing: the volumes that the namespace has, by bare name.
+        existing: the volumes that already exist in the namespace, by unqualified name.
         uses: the mounts of other containers.
-        folders: as in `AdoptionRequest`; None if the client predates that.
-        services: all services of the file in lower case, including a Traefik that routes replace.
+        folders: as in `AdoptionRequest`; None if the client is too old to send that field.
+        services: the lower-case names of all services in the file, including a Traefik service that Hivemind's routes
+            replace.
     """
 
     node_id: str
@@ -73,7 +74,10 @@ class Surroundings(Struct, frozen=True, kw_only=True):
 def plan_copies(
     stack: str, wanted: Wanted, survey: ProjectSurvey, around: Surroundings
 ) -> tuple[Wanted, list[AdoptedVolume]]:
-    """Return `wanted` with the volumes that the project's data needs and with notes, and what to copy."""
+    """Plan the data copies of an adoption.
+
+    Returns `wanted` with the required volumes, warnings and refusals added, and the list of copies.
+    """
     planner = _Planner(stack, wanted, survey, around)
     successors = map_successors(wanted)
     for slot, container in _list_slots(survey):
@@ -92,7 +96,7 @@ def plan_copies(
 
 
 def _note_moved(survey: ProjectSurvey) -> Iterator[Note]:
-    """Yield refusals for writable mounts whose paths no longer lead to the files that the container has."""
+    """Yield a refusal for each writable mount whose source was moved or replaced after its container started."""
     for each in survey.containers:
         for source in survey.moved_sources.get(each.engine_id, ()):
             text = (
@@ -119,7 +123,7 @@ def list_hostnames(wanted: Wanted, survey: ProjectSurvey) -> tuple[AdoptedHostna
 
 
 def list_host_paths(wanted: Wanted) -> list[str]:
-    """Return the paths of the node that the stack mounts, directly or through volumes."""
+    """Return the host paths that the stack mounts, directly or through volumes."""
     tops = {name: volume.path or "" for name, volume in wanted.volumes.items() if volume.type == "hostpath"}
     mounts = (mount for spec in wanted.workloads for mount in spec.all_volumes if mount.name in tops)
     of_volumes = (str(PurePosixPath(tops[mount.name], mount.sub_path or "")) for mount in mounts)
@@ -151,7 +155,7 @@ class _Planner:
         self.copies: dict[str, AdoptedVolume] = {}
         self.in_place: set[str] = set()
         self.notes: list[Note] = []
-        # An earlier attempt may have left a folder's volume in place.
+        # An earlier adoption attempt may already have made a folder's volume a hostpath volume.
         self.volumes |= {
             name: replace(self.volumes[name], type=each.type, path=each.path, node_id=each.node_id)
             for name, each in around.existing.items()
@@ -187,7 +191,10 @@ class _Planner:
             self._note(old, f"gets a new mount at {path}, which hides the files that {old.name} has there")
 
     def add_folders_by_source(self) -> None:
-        """Match the folders of services that were renamed, or that now mount them at another path."""
+        """Match the remaining bind mounts to volumes by source folder.
+
+        This covers services that were renamed, or that now mount the folder at another path.
+        """
         mounts = [mount for spec in self._wanted.workloads for mount in spec.all_volumes]
         for container, old in self._unmatched:
             for new in mounts if old.kind == "bind" and container.directory else ():
@@ -213,7 +220,7 @@ class _Planner:
             place, path = f"services.{container.service}", self._find_path(mount)
             source = mount.source if mount.kind == "bind" else f"Docker volume {mount.source}"
             is_written = not mount.read_only and BindMount(host_path=path or "/", mount_path="/").holds_data
-            # Routes replace a Traefik, which is in the file without a successor.
+            # A Traefik service is in the file but has no replacement container, since routes take over its job.
             service = container.service.lower()
             is_needed = service in successors or (container.is_running and service not in self._around.services)
             if any(PurePosixPath(path).is_relative_to(each) or self._is_at(mount, each) for each in kept):
@@ -249,25 +256,34 @@ class _Planner:
         )
 
     def _is_local(self, name: str) -> bool:
-        """Other types of volumes lead to the same files as before, or get theirs from the client."""
+        """Return whether the volume is of type local, or does not exist yet.
+
+        Other volume types need no copy: they refer to the same files as before, or the client uploads their files.
+        """
         volume = self._find_volume(name)
         return volume is None or volume.type == "local"
 
     def _find_path(self, mount: Mount) -> str:
-        """Return the directory or file of a mount; "" if it is not on the node."""
+        """Return the host path of a mount's directory or file, or "" if its data is not on the node."""
         return mount.source if mount.kind == "bind" else self._survey.volumes.get(mount.source, "")
 
     def _is_at(self, mount: Mount, path: str) -> bool:
         return normal(path) in (normal(self._find_path(mount) or "."), self._survey.locate(mount.source))
 
     def _list_users(self, mount: Mount) -> list[str]:
-        """Return who else uses a folder. The file itself can also mount it, or a part of it, as a host path."""
+        """List the other users of a bind-mounted folder.
+
+        The stack itself counts if its compose file also mounts the folder, or a part of it, as a host path.
+        """
         top = self._survey.locate(mount.source)
         own = (each for each in self._host_paths if PurePosixPath(self._survey.locate(each)).is_relative_to(top))
         return self._shared.get(mount.source) or [f"the stack's mount of {each}" for each in own]
 
     def _check_upload(self, container: ProjectContainer, old: Mount, *, is_directory: bool) -> None:
-        """Check a mount whose files the client has sent as configs or secrets. It read them while the project ran."""
+        """Refuse or warn if a mount whose files the client uploaded is writable or shared.
+
+        The client read the files, to send them as configs or secrets, while the project was still running.
+        """
         users = ", ".join(self._shared.get(old.source, ()))
         advice = "adopt it with version 0.8.0 or later of the command line, or mount a host path outside of the project"
         if not old.read_only:
@@ -327,7 +343,7 @@ class _Planner:
         self.notes.append(Note(f"services.{container.service}", text, refused))
 
     def _add_anonymous(self, old: Mount, owner: AnonymousOwner) -> None:
-        # The name is the same in each attempt, so the plan shows it, and a retry leaves no further volume.
+        # The name is deterministic, so the plan can show it and a retry creates no additional volume.
         prefix = re.sub(r"[^a-z0-9]+", "-", owner.app)[:_MAX_PREFIX].strip("-")
         shared = (each.name for each in self.copies.values() if each.owner and each.docker_volume == old.source)
         if other := next(shared, None):
@@ -359,5 +375,5 @@ class _Planner:
 
 
 def _merge_parts(one: Sequence[str], other: Sequence[str]) -> tuple[str, ...]:
-    """No parts stand for the whole directory."""
+    """Merge two lists of subpaths to copy. An empty list means the whole directory."""
     return tuple(sorted({*one, *other})) if one and other else ()

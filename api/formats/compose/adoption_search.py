@@ -1,4 +1,7 @@
-"""Finds the compose project that a stack would adopt, and warns deploys that would compete with one."""
+"""Finds the docker compose project that a stack would adopt (take over with its data).
+
+Also warns when an ordinary deploy would compete with such a project.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +29,11 @@ _RECREATE = "run `docker compose up --no-start`, and then `hivemind stack deploy
 async def survey_project(
     call: Call, stack: str, directory: str, services: Collection[str]
 ) -> tuple[str, ProjectSurvey] | None:
-    """Return the node and the survey of the project to adopt; None if the stack has services. Raises Conflict.
+    """Find and inspect the compose project to adopt, and return its node's ID and the inspection result.
 
-    The project has the stack's name, or else was started from `directory`. `services` are those of the file.
+    The project must have the stack's name, or else have been started from `directory`. `services` are the services in
+    the compose file. Returns None if the stack already has services. Raises Conflict if the project is missing,
+    ambiguous or cannot be adopted.
     """
     found, silent = await call_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, stack)
     if has_services(call.state, stack):
@@ -62,10 +67,11 @@ async def survey_project(
 
 
 def drop_namesakes(survey: ProjectSurvey, directory: str, services: Collection[str]) -> ProjectSurvey:
-    """Return `survey` with the containers of unrelated projects of the same name as neighbours. Raises Conflict.
+    """Return `survey` with containers of unrelated projects of the same name moved to its `neighbours`.
 
-    Compose names a project after its folder, so two can have one name. A folder can also have moved since some
-    containers were created, so the services of the file decide, too.
+    Compose names a project after its folder, so two projects can share a name. The folder may also have moved since
+    some containers were created, so the file's services are compared as well as the directory. Raises Conflict if no
+    container belongs to the project.
     """
     groups: dict[str, set[str]] = {}
     for each in survey.containers:
@@ -137,7 +143,7 @@ async def warn_of_project(call: Call, stack: str) -> list[str]:
     if state.find_tenant(stack) is not None and not call.author.may_change_nodes:
         return []
     is_first, warnings = not has_services(state, stack), dict[str, str]()
-    # Later deploys do not ask a whole cluster: an old project can only return where the stack has its data.
+    # Later deploys do not query every node: the old project can only reappear where the stack has its data.
     homes = {state.volumes[key].node_id for key in list_keys(state, "volumes", stack)} | {call.deps.nodes.node_id}
     adopted = map_adopted_projects(state).get(stack)
     project, homes = (stack, homes) if adopted is None else (adopted.name, homes | {adopted.node_id})

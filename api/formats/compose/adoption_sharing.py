@@ -1,8 +1,8 @@
-"""Finds the data that a compose project shares with other containers. Pure.
+"""Finds the data that a docker compose project shares with other containers, before a stack adopts it. Pure.
 
-A copy would split it: one side would keep reading or writing the old files. So a shared folder is used in place, as a
-volume of type hostpath, which later deploys keep. A shared Docker volume is refused, since `docker compose down
---volumes` and `docker volume prune` would delete the stack's data.
+Copying shared data would split it: the other containers would keep reading or writing the old files. A shared folder is
+therefore used in place, as a hostpath volume that later deploys keep. A shared Docker volume makes the adoption fail,
+since `docker compose down --volumes` and `docker volume prune` would delete the stack's data.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from runtime.engine.base import Mount
 
 
 class Use(Struct, frozen=True):
-    """A container or a stack, and the resolved path that it mounts. `is_own`: a host path of the project itself."""
+    """A mount of a resolved host path by a container or a stack.
+
+    `is_own` is true if the adopted project itself mounts the path, from outside its directory.
+    """
 
     user: str
     path: str
@@ -26,9 +29,9 @@ class Use(Struct, frozen=True):
 
 
 def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[Use]:
-    """Return the mounts of others. A stopped container counts, since a timer may start it.
+    """List the mounts that may overlap the project's data. Stopped containers count, as a timer may start them.
 
-    `host_paths`: other stacks by the paths that they mount, which covers those without containers.
+    `host_paths` maps each path that another stack mounts to that stack, which covers stacks that have no containers.
     """
     uses = [
         Use(
@@ -58,14 +61,14 @@ def map_shared_paths(survey: ProjectSurvey, uses: Sequence[Use]) -> dict[str, li
     for mount in binds:
         path = survey.locate(mount.source)
         is_written = any(overlaps(path, each) for each in written)
-        # Nothing splits if a monitor or a backup reads a directory far above files that no container writes.
+        # If no container writes the files, a monitor or backup that reads a parent directory does not count as sharing.
         near = (each for each in uses if is_written or each.writes or PurePosixPath(each.path).is_relative_to(path))
         above = set(map(str, PurePosixPath(path).parents))
         if users := {each.user for each in near if (each.path in above if each.is_own else overlaps(path, each.path))}:
             shared[mount.source] = users
         if users := set(_list_linked_users(survey, mount)):
             shared[mount.source] = shared.get(mount.source, set()) | users
-    # The project's other mounts of the same files must follow.
+    # The project's other mounts of the same files must stay in place too.
     while more := {
         mount.source: users
         for mount in binds
@@ -87,7 +90,10 @@ def _list_linked_users(survey: ProjectSurvey, mount: Mount) -> Iterator[str]:
 
 
 def list_volume_users(survey: ProjectSurvey, uses: Sequence[Use], volume: str) -> Iterator[tuple[str, bool]]:
-    """Yield the other users of a Docker volume, each with whether it mounts exactly that, and not a directory above."""
+    """Yield (user, is_direct) for each other user of a Docker volume.
+
+    `is_direct` is false if the user only mounts a parent directory of the volume.
+    """
     path = PurePosixPath(survey.locate(volume))
     # The files are in NAME/_data.
     top = path.parent if path.parent.name == volume else path

@@ -1,4 +1,7 @@
-"""The requests and responses of an adoption. They are apart from its planning, which an idle daemon does not import."""
+"""Request and response types for adoption, in which a stack takes over a running docker compose project.
+
+They are separate from the planning code so that an idle daemon need not import it.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +9,14 @@ from msgspec import Struct
 
 
 class AdoptionRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The details of `adopt`. All paths but `directory` are relative to that.
+    """Options for a deploy that adopts a running docker compose project. Paths are relative to `directory`.
 
     Attributes:
-        allow_disconnect: whether to accept that containers lose connections. A loss of data is never accepted.
-        directory: the client's project directory. It tells apart projects with the same name.
-        files, env_files: the compose files and the files of variables that the client has read.
+        allow_disconnect: whether to proceed even if containers lose connections. Data loss is never accepted.
+        directory: the client's project directory. It distinguishes projects with the same name.
+        files, env_files: the compose files and the env files that the client has read.
         built_images: the images that the client builds for this deploy, which replace the running ones.
-        folders: the project's folders, by the volumes that stand for them.
+        folders: the project's folders, keyed by the name of the volume that represents each.
     """
 
     allow_disconnect: bool = False
@@ -25,13 +28,14 @@ class AdoptionRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class AdoptionInputs(Struct, frozen=True, kw_only=True):
-    """What a client needs before it reads the mounted files of a project to adopt.
+    """Information that a client needs before it reads the mounted files of a project to adopt.
 
     Attributes:
-        node_id: the project's node; null if the stack has services, so that nothing is adopted.
-        shared_paths: the mounted paths that other containers use, too, relative to the project's directory. Each needs
-            a volume of its own, which the adoption leaves in place.
-        images: the image of each service's container, so that it need not be built.
+        node_id: the node that runs the project; null if the stack already has services, in which case nothing is
+            adopted.
+        shared_paths: the mounted paths that other containers also use, relative to the project's directory. Each needs
+            its own volume, whose data the adoption uses in place.
+        images: the image of each service's existing container, so that the client need not build it.
     """
 
     node_id: str | None = None
@@ -40,20 +44,20 @@ class AdoptionInputs(Struct, frozen=True, kw_only=True):
 
 
 class AdoptionCopy(Struct, frozen=True, kw_only=True):
-    """A volume of the stack, and in words the data that it gets."""
+    """A volume of the stack, and a description of the data that is copied into it."""
 
     volume: str
     source: str
 
 
 class AdoptionPlan(Struct, frozen=True, kw_only=True):
-    """How a deploy takes over a compose project.
+    """The plan by which a deploy takes over a running docker compose project.
 
     Attributes:
         project: the name of the compose project.
-        containers: the names of those that are stopped, and no longer start at boot.
-        host_paths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
-        in_place: the volumes that stand for such paths, because other containers use these folders, too.
+        containers: the names of the containers that the deploy stops, and disables from starting at boot.
+        host_paths: the host paths that the stack mounts. They are not copied, so the project and the stack share them.
+        in_place: the volumes that refer to such host paths, because other containers also use those folders.
     """
 
     node_id: str

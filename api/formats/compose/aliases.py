@@ -1,4 +1,4 @@
-"""The other names under which the services of a project find each other. Pure."""
+"""DNS aliases of the services in a compose project. Pure."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from consensus.model.namespace import NAME_PATTERN
 
 
 def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, list[str]]:
-    """Return the aliases of each service, by its name. What cannot be one is in `notes`.
+    """Return each service's aliases, keyed by service name. Invalid aliases are reported in `notes`.
 
-    As on Docker's networks, these are the name of the container, its host name, and the aliases in `networks` and
-    `links`. The name of another service means that service alone.
+    As on Docker's networks, the aliases are the container name, the hostname, and the aliases in `networks` and
+    `links`. An alias that equals a service's name is skipped, so that the name resolves only to that service.
     """
     taken = {name.lower() for name in services}
     found: dict[str, list[str]] = {}
@@ -33,7 +33,7 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
 
 
 def add_aliases(wanted: Wanted, aliases: Mapping[str, Sequence[str]]) -> Wanted:
-    """Return `wanted` with further aliases, by app. Names that its services have already are skipped."""
+    """Return `wanted` with `aliases` added to its apps. Names that a service already uses are skipped."""
     taken = {*wanted.specs, *(alias for app in wanted.apps.values() for alias in app.aliases)}
     apps = {
         name: replace(app, aliases=[*app.aliases, *(each for each in aliases.get(name, ()) if each not in taken)])
@@ -43,7 +43,7 @@ def add_aliases(wanted: Wanted, aliases: Mapping[str, Sequence[str]]) -> Wanted:
 
 
 def _list_given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:
-    """Yield service, place in the file, and alias."""
+    """Yield (service, location in the file, alias) for each alias that the file declares."""
     for name, service in services.items():
         place = f"services.{name}"
         for key in ("container_name", "hostname"):

@@ -1,4 +1,4 @@
-"""`backup` in `x-hivemind` at the top of a compose file. Pure."""
+"""A stack's backup settings, from the top-level `x-hivemind.backup` key of its compose file. Pure."""
 
 from __future__ import annotations
 
@@ -27,9 +27,10 @@ _PLACE = f"{EXTENSION}.backup"
 def plan_backup_settings(
     state: State, stack: str, compose: Mapping[str, Any], volumes: Collection[str]
 ) -> dict[str, Operation]:
-    """Return the operation that gives a stack the settings of its file, by its title. Raises InvalidRequest.
+    """Return the operation that applies the file's backup settings, keyed by title, or {} if none is needed.
 
-    Settings that a file has declared go with its key, and those of `hivemind backup set` stay.
+    Removing the key resets settings that came from the file, but keeps settings made with `hivemind backup set`. Raises
+    InvalidRequest if the settings are invalid.
     """
     given, present = (compose.get(EXTENSION) or {}).get("backup"), get_stack_backup(state, stack).settings
     if given is None:

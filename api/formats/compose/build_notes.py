@@ -1,4 +1,4 @@
-"""Checks a change of a stack's build settings, and says when the settings take effect."""
+"""Validates a change to a stack's build settings, and tells the user when it will take effect."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ def warn_of_next_build(
     settings: tuple[StackSettings, StackSettings],
     source: StoredSource,
 ) -> Iterator[str]:
-    """Yield what a user must do for a change to reach the image. `settings`: before and after it."""
+    """Yield hints on what the user must do for changed build settings to affect the image.
+
+    `settings` holds the settings before and after the change.
+    """
     present, changed = settings
     names = [name for name in changed.build.list_differences(present.build) if name != "secrets"]
     secrets = {*present.build.secrets} ^ {*changed.build.secrets} | body.variables.keys() & {*changed.build.secrets}
@@ -65,7 +68,7 @@ def warn_of_next_build(
 
 
 def note_ignored_settings(files: ComposeFiles | None, settings: StackSettings) -> list[Note]:
-    """Return a warning if a client has read a project without the build settings, as those before 0.8.0 do."""
+    """Return a warning if the client ignored the stack's build settings, as clients before 0.8.0 do."""
     if files is None:
         return []
     reads_env_file = settings.build.ignore_env_file and "=" in files.variables

@@ -1,4 +1,4 @@
-"""Fills the values of secret variables into a request for a build. Pure."""
+"""Substitutes the values of a stack's secret variables into an image build request. Pure."""
 
 from __future__ import annotations
 
@@ -22,18 +22,20 @@ from runtime.engine.image_build import BuildOptions, BuildRequest
 
 
 def list_texts(request: BuildRequest) -> list[object]:
-    """Return the parts of a request that may contain references."""
+    """Return the fields of a build request that may contain references to secret variables."""
     secrets = [value.decode(errors="replace") for value in request.credentials.secrets.values()]
     return [request.images, request.options, secrets]
 
 
 @limit_document(GROWTH)
 def fill_build(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildRequest, list[str]]:
-    """Return the request with `values`, by variable name, and a warning for each that the image will show.
+    """Substitute `values` into the request, and return it with a warning for each value the image will expose.
+
+    `values` is keyed by variable name.
 
     Raises:
-        UnresolvedReference: a variable has no value, so the build would get the reference as text.
-        InvalidRequest: a value does not fit its field.
+        UnresolvedReference: a variable has no value, so the build would receive the reference as literal text.
+        InvalidRequest: a value is not valid for its field.
     """
     warnings: list[str] = []
     masked: list[str] = []

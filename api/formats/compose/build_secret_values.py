@@ -1,4 +1,4 @@
-"""The values that only a build's secrets need: the passwords of added databases, and a digest for the build cache."""
+"""Extra values for build secrets: passwords of a stack's added databases, and a digest for the build cache."""
 
 from __future__ import annotations
 
@@ -17,11 +17,17 @@ from consensus.model.stack_build import SECRETS_ARGUMENT
 from runtime.engine.image_build import BuildRequest
 
 _NO_PASSWORD = b"not-created-yet"
-"""A preview's databases are created after its first build. No build can reach a database, so any password will do."""
+"""Placeholder password for a database that does not exist yet.
+
+A preview's databases are created after its first build. No build can reach a database, so any password works.
+"""
 
 
 def list_build_passwords(call: Call, stack: str) -> list[tuple[str, str]]:
-    """Return the passwords in the stack's build secrets, as secret variables. Raises ApiError."""
+    """Return the database passwords that the stack's build secrets refer to, as (variable name, value) pairs.
+
+    Raises ApiError.
+    """
     settings = load_settings(call, stack)
     texts = settings.build_secrets.values()
     names = (name for name in settings.databases if any(refer_to_password(name) in text for text in texts))
@@ -32,7 +38,8 @@ def list_build_passwords(call: Call, stack: str) -> list[tuple[str, str]]:
 def add_secrets_digest(request: BuildRequest, key: bytes) -> BuildRequest:
     """Return the request with the digest of its secrets in `SECRETS_ARGUMENT`, if it has that argument.
 
-    The argument stays in the image's history. Without the cluster's `key`, nobody can test a guess against it.
+    The argument is visible in the image's history. The digest is an HMAC, so guessed secrets cannot be tested against
+    it without the cluster's `key`.
     """
     if SECRETS_ARGUMENT not in request.options.args:
         return request

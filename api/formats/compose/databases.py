@@ -1,4 +1,7 @@
-"""`database` and `without_copy` in `x-hivemind` of services, and the services that could have them. Pure."""
+"""Managed database settings of compose services: `database` and `without_copy` under `x-hivemind`. Pure.
+
+Also detects plain PostgreSQL services that could become managed databases.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ class _Settings(Struct, frozen=True):
 
 
 def add_databases(project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]) -> dict[str, AppSpec]:
-    """Return `apps`, which are by the names of their services, with the two settings."""
+    """Return `apps`, keyed by service name, with each service's `database` and `without_copy` settings applied."""
     result = dict(apps)
     for name, app in apps.items():
         own, place = project.services[name].get(EXTENSION), f"services.{name}.{EXTENSION}"
@@ -43,10 +46,10 @@ def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]
 
 
 def list_plain_servers(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[str]:
-    """Yield the name of each PostgreSQL server that lacks `database`, and would be accepted with it."""
+    """Yield the name of each PostgreSQL app that lacks the `database` setting but is eligible for it."""
     for name, app in apps.items():
         is_single = not app.is_global and app.most_replicas <= 1
-        # A volume that the file does not declare is external, or that of a mount without a name.
+        # A volume that the file does not declare is either external or anonymous.
         has_data = any(
             not mount.read_only and (mount.name not in volumes or volumes[mount.name].type == "local")
             for mount in app.volumes
@@ -56,19 +59,19 @@ def list_plain_servers(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume
 
 
 def runs_postgres(app: AppSpec) -> bool:
-    """Return whether the app runs a server of a version that can be managed."""
+    """Return whether the app runs a PostgreSQL server of a version that Hivemind can manage."""
     major = guess_major(app.image)
     if not POSTGRES_IMAGES.fullmatch(repository(app.image).rpartition("/")[2]) or (
         major is not None and major < OLDEST_MAJOR
     ):
         return False
     words = list_start_words(app)
-    # The official entrypoint takes options for those of the server.
+    # The official entrypoint passes arguments that start with a dash to the server.
     return not words or words[0].startswith("-") or posixpath.basename(words[0]) == "postgres"
 
 
 def list_start_words(app: AppSpec) -> list[str]:
-    """Return the app's own entrypoint, command and arguments, without the entrypoint of the official images."""
+    """Return the app's entrypoint, command and arguments as words, without a leading `docker-entrypoint.sh`."""
     words = [word for part in (app.entrypoint, app.command, app.args) for word in _list_words(part)]
     return words[1:] if words and posixpath.basename(words[0]) == "docker-entrypoint.sh" else words
 

@@ -1,4 +1,7 @@
-"""Keeps decrypted values out of a stack's exported files, and restores them when such files are deployed."""
+"""Keeps values that the client decrypted out of a stack's stored and exported compose files.
+
+The files contain references instead, and the values are restored when such files are deployed again.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +24,16 @@ _ASSIGNMENT = re.compile(
     r"""^([ \t]*(?:export[ \t]+)?([\w.\[\]-]+)[ \t]*[=:])(?:[ \t]*(["'])(?:(?!\3)[^\\]|\\[\s\S])*\3(?=\s|\Z))?.*""",
     re.MULTILINE,
 )
-"""A variable of an env file. A quoted value may span lines."""
+"""Matches a variable assignment in an env file. A quoted value may span lines."""
 
 
 async def separate_decrypted(
     call: Call, stack: str, compose: Mapping[str, Any], source: ComposeFiles | None, given: Sequence[DecryptedValue]
 ) -> tuple[dict[str, str], ComposeFiles | None]:
-    """Return the decrypted variables of a deploy, and the files to store for it. Raises ApiError."""
+    """Return a deploy's decrypted variables, and the files to store, with references in place of those values.
+
+    Raises ApiError.
+    """
     variables = name_variables(given)
     if not variables and f"$({PREFIX}{NAME_PREFIX}".encode() in msgspec.json.encode([compose, source]):
         call.identity.authorise_in(SEE_ENV, stack)

@@ -1,7 +1,7 @@
-"""The steps of an atomic deploy that change the stack after its submission. The leader decides when each is due.
+"""The steps of an atomic stack deploy that run after its submission: start, finish and roll back.
 
-Each is one batch that ends with a command for the deploy's present version, so a superseded deploy changes nothing.
-All raise ApiError.
+The leader decides when each step is due. Each step is one batch that ends with a command conditional on the deploy's
+current version, so a superseded deploy changes nothing. All steps raise ApiError on failure.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ async def start(services: Services, row: StackDeploy) -> None:
         await _start_after_restore(call, row)
         return
     if row.is_queued_rollback:
-        # It has waited for the migration of the deploy that it interrupts, which can therefore not be redone.
+        # This rollback has waited for the interrupted deploy's migration, so that migration cannot be run again.
         await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
         return
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
@@ -59,10 +59,14 @@ async def start(services: Services, row: StackDeploy) -> None:
 
 
 async def _start_after_restore(call: Call, row: StackDeploy) -> None:
-    """A restore has replaced all objects, secrets and files since the request, so all of them are deployed."""
+    """Start a deploy that was queued behind a restore.
+
+    The restore has replaced all objects, secrets and files since the request, so all of them are deployed, not only the
+    ones that differed then.
+    """
     state, stack = call.state, row.stack
     objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
-    # A deploy that knew no settings keeps the domains and the added services that the restore has brought.
+    # A deploy that recorded no settings keeps the domains and the added services from the restore.
     settings = await (restore_all_settings if objects.settings_version else restore_settings)(call, stack, objects)
     objects = settings.objects
     apps = {name: spec and name_old_versions(state, spec) for name, spec in objects.apps.items()}
@@ -82,14 +86,14 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
 
 
 async def finish(services: Services, row: StackDeploy) -> None:
-    """Delete the old services, and move their ports and domains."""
+    """Apply the last stage of a deploy: delete the old services, and move their ports and domains to the new ones."""
     call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
     plan = await trio.to_thread.run_sync(_plan_finish, call.state, row)
     await _commit(call, row, plan, plan.changes, None, StackDeployStatus.FINISHING)
 
 
 async def roll_back(services: Services, row: StackDeploy) -> None:
-    """Restore what the deploy, and those that it has superseded, have replaced."""
+    """Restore the objects that this deploy, and any deploys that it superseded, replaced."""
     call = _make_call(services, row, identify_recovery(services.deps.replica.state, row))
     call.is_recovery = True
     await _return_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
@@ -106,7 +110,7 @@ async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeplo
 
 
 def _select(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
-    """Return the wanted state of the objects of `changes`, without those that were changed manually."""
+    """Return the desired state of the objects in `changes`, omitting objects that were changed manually."""
     objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
     for each in changes:
         if (field := MEMBER_KINDS.get(each.kind)) is not None:
@@ -121,7 +125,7 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
         name: spec and data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0))
         for name, spec in objects.apps.items()
     }
-    # Stopping a migration that hangs is how users let the queued deploy start, and that has to run its own.
+    # Users scale a hung migration to zero to unblock the queued deploy, which must still run its own migration.
     scaled = {
         name
         for name in row.scaled
@@ -152,7 +156,7 @@ def _plan_finish(state: State, row: StackDeploy) -> Plan:
     for name in (each.name for each in deferred if each.kind == "app" and each.change != "delete"):
         wanted, app = row.objects.apps.get(name), find_row(state, "apps", row.stack, name)
         if wanted is not None and app is not None:
-            # Only these fields are deferred, so manual changes of others stay.
+            # Only routes and ports are deferred, so manual changes to other fields are kept.
             running = as_request(state, find_coming_spec(state, app))
             apps[name] = replace(running, routes=wanted.routes, ports=wanted.ports)
     return plan_objects(state, row.stack, replace(objects, apps=apps), pins=True)
@@ -198,7 +202,10 @@ def _make_call(services: Services, row: StackDeploy, identity: Identity) -> Call
 
 
 def make_stack_call(services: Services, stack: str, subject: str, identity: Identity) -> Call:
-    """Return the request in whose name a step is admitted and audited. `subject` is a path below the stack's."""
+    """Build the synthetic API request under which a deploy step is admitted and audited.
+
+    `subject` is a path relative to the stack's path.
+    """
     match = services.table.find("PUT", f"/stacks/{stack}")
     assert match is not None
 

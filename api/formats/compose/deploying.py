@@ -65,27 +65,29 @@ log = structlog.get_logger()
 
 
 class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The wanted stack.
+    """A request to deploy a compose project as a stack.
 
     Attributes:
-        compose: the project in the form that ``docker compose config --format json`` prints.
-        source: the files that it was read from. The cluster keeps them for the next change, encrypted.
+        compose: the project, in the format that ``docker compose config --format json`` prints.
+        source: the files that `compose` was read from. The cluster stores them, encrypted, for later changes.
         decrypted: the values in `compose` that came from encrypted files.
         variables: the stack variables that `compose` was read with, from `GET /stacks/NAME/variables`. If they are
             missing or outdated, the cluster reads `source` again.
-        prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
-            project has none of the stack's services, and so is probably another one.
-        pull: whether to look up all tags again, so that services with a new image are updated.
+        prune: whether to delete apps that are no longer in the project. By default they are deleted, unless the project
+            has none of the stack's services, which suggests that it is a different project.
+        pull: whether to resolve all image tags again, so that services with a new image are updated.
         dry_run: whether to return the changes without making them.
-        atomic: whether the cluster applies the deploy in stages, and finishes it or rolls it back. The old services
-            serve until the new ones are healthy. By default, all changes are made at once, and stay.
-        timeout: how many seconds you are prepared to wait for a service. No default deadline is shorter.
+        atomic: whether the cluster applies the deploy in stages, and then finishes it or rolls it back. The old
+            services keep serving until the new ones are healthy. By default, all changes are made at once, without
+            automatic rollback.
+        timeout: how many seconds you are prepared to wait for a service. Shorter default deadlines are raised to this
+            value.
         restart: the services that get new containers even if they are unchanged.
-        stage: with `first`, the deletions, and the moves of domains and ports between apps, are left for the same
-            request with `last`, which you send when the apps are healthy. Prefer `atomic`.
-        adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
+        stage: `first` postpones deletions, and moves of domains and ports between apps. Send the same request with
+            `last` to apply them once the apps are healthy. Prefer `atomic`.
+        adopt: whether to take over the Docker Compose project of this name that runs on a node, with its data. Requires
             `atomic` and node access.
-        adopt_options: the details of `adopt`.
+        adopt_options: options for `adopt`.
     """
 
     compose: dict[str, Any]
@@ -104,15 +106,15 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
-    """The result of a deploy, a stop, a start or a restart.
+    """The result of deploying, stopping, starting or restarting a stack.
 
     Attributes:
-        warnings: what the stack does otherwise than its author may expect.
-        deferred: the changes that the first stage has left for the last.
-        checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
-        deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a
-            dry run, and if nothing had to change.
-        adoption: how the deploy takes over a compose project; null if it does not.
+        warnings: ways in which the stack may behave differently than its author expects.
+        deferred: the changes that the first stage postponed to the last stage.
+        checkpoint: identifies this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
+        deploy: the deploy's number, for reading its progress and result at `GET /stacks/NAME/deploys/NUMBER`; null for
+            a dry run, or if nothing had to change.
+        adoption: the plan for taking over a compose project; null if the deploy adopts none.
     """
 
     name: str
@@ -135,9 +137,9 @@ async def deploy_project(
     template: str = "",
     settings: StackSettings | None = None,
 ) -> StackAnswer:
-    """Deploy the stack `name`. `secret_variables` and `more` are those of `deploy`. Raises ApiError.
+    """Deploy a compose project as the stack `name`. Raises ApiError.
 
-    `settings` replace the stored ones.
+    `secret_variables` and `more` are passed on to `deploy`. If given, `settings` replace the stack's stored settings.
     """
     if body.adopt and not (body.atomic or body.dry_run):
         raise InvalidRequest("adopt: `atomic` is required, because a failed adoption is rolled back")
@@ -190,7 +192,7 @@ async def _deploy_once(
     prune = body.prune is not False
     rivals = [] if body.adopt else await warn_of_project(call, name)
     plan: AdoptionPlan | None = None
-    # A comparison with a refused file would report the consequences of the refusals, and advise wrongly.
+    # Skip adoption if the file is refused: the comparison would report side effects of the refusals, with wrong advice.
     if body.adopt and not objects.refusals:
         from api.formats.compose.adoption import describe_plan, plan_adoption
 
@@ -228,7 +230,7 @@ async def _deploy_once(
             raise
         raise Conflict(f"{translate(errors).message}; {advice}") from None
     warnings = [*storage.warnings, *([advice] if strangers else [])]
-    # Only now: the deploy has checked that the user may mount paths of nodes.
+    # This must follow the deploy, which checks that the user may mount host paths.
     warnings += await warn_of_node_paths(call, objects.workloads)
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
         warnings.append(
@@ -242,7 +244,7 @@ async def _deploy_once(
 
 
 def _list_external(wanted: Wanted) -> set[str]:
-    """Return the volumes, secrets and config files that the services use, and that the project does not define."""
+    """Return the volumes, secrets and config files that the services use but the project does not define."""
     return set(wanted.external) | {
         name_entry(table, mount.name)
         for table, defined in (("secrets", wanted.secrets), ("config_files", wanted.configs))
@@ -255,9 +257,12 @@ def _list_external(wanted: Wanted) -> set[str]:
 async def _translate_request(
     call: Call, stack: str, body: StackBody, settings: StackSettings, secret_variables: Variables
 ) -> tuple[Wanted, StoredSource]:
-    """Return the project's objects with the present stack variables, and what their source records of the files."""
+    """Translate the project into desired objects, using the current stack variables.
+
+    Also returns the `StoredSource` that records how the files were read.
+    """
     values = select_secret_values(call, stack, body.compose, secret_variables)
-    # In a thread, because hundreds of services take longer than the event loop may be held.
+    # Use a thread, because translating hundreds of services would block the event loop for too long.
     translate = partial(translate_stack, call.state, body.compose, stack, secret_values=values)
     present, files = settings.file_variables, body.source
     is_generated = files is not None and files.file.startswith(MARKER)
@@ -269,7 +274,7 @@ async def _translate_request(
         and await trio.to_thread.run_sync(_is_read_with, stack, body, list_present(call.state, stack), present)
     ):
         return objects, source
-    # The client does not say which variables it has used, as before version 0.8.0, or one has changed during its build.
+    # Either the client did not report its variables (before version 0.8.0), or a variable changed during its build.
     original = reading = None
     if files is not None:
         with suppress(InvalidRequest):
@@ -287,7 +292,7 @@ async def _translate_request(
         objects = replace(objects, notes=(*objects.notes, warning)) if names else objects
         return objects, replace(source, variables=body.variables)
     if original is None:
-        # The files are invalid without the present variables, so the client has had them.
+        # The files are invalid without the current variables, so the client must have used them.
         return objects, source
     readings = compare_readings(original, reading)
     objects, _ = await trio.to_thread.run_sync(apply_variables, objects, readings)
@@ -298,7 +303,10 @@ async def _translate_request(
 
 
 def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]) -> bool:
-    """Return whether `compose` is what the node makes of `source`, as for the dashboard. This blocks."""
+    """Return whether parsing `body.source` with `variables` on this node yields `body.compose`. Blocks.
+
+    That is the case for requests from the dashboard.
+    """
     from api.formats.compose.reading import read_project
 
     assert body.source is not None
@@ -309,7 +317,10 @@ def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], 
 
 
 def list_referenced(settings: StackSettings, source: StoredSource, files: ComposeFiles | None) -> Variables:
-    """Return the secret settings that the files have got as references, and not also from the client's environment."""
+    """Return the secret variables that the files received only as references.
+
+    A variable is omitted if its plaintext value was also in the client's environment.
+    """
     plain = () if files is None else files.environment.values()
     return [
         (name, value)
@@ -319,9 +330,9 @@ def list_referenced(settings: StackSettings, source: StoredSource, files: Compos
 
 
 async def authorise_source(call: Call, name: str, body: StackBody, secret_variables: Variables) -> None:
-    """Raise PermissionDenied if `source` describes another project than `compose`, which the user may not deploy.
+    """Raise PermissionDenied if `source` differs from `compose` and describes a project the user may not deploy.
 
-    Whoever changes the stack next begins with these files.
+    This check is needed because the next user who changes the stack starts from these files.
     """
     from api.formats.compose.reading import read_project
 
@@ -330,7 +341,7 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
     call.identity.authorise_in(SEE_ENV, name)
     trial = call.follow_up()
     trial.warnings, trial.image_warnings = [], []
-    # In the form in which they are stored: with references in place of ciphertext.
+    # Check the files in their stored form, with references in place of ciphertext.
     _, source = await separate_decrypted(trial, name, body.compose, body.source, body.decrypted)
     try:
         variables = load_settings(call, name).file_variables
@@ -352,12 +363,15 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
     except* PermissionDenied as errors:
         raise PermissionDenied(f"source: {translate(errors).message}") from None
     except* ApiError as errors:
-        # Files may need their client's folder. The server then cannot deploy them for anybody else either.
+        # The files may depend on the client's folder. The server then cannot deploy them for any other user either.
         log.debug("the source of a stack cannot be rehearsed", stack=name, code=translate(errors).code)
 
 
 def _use_clients_home(state: State, stack: str, compose: Mapping[str, Any]) -> None:
-    """Give mounts such as ``~/data`` the path that their app has, because `~` was the home of a client."""
+    """Rewrite mount sources such as ``~/data`` in `compose` to the host paths that the deployed apps use.
+
+    In the original deploy, `~` meant the client's home directory, not the daemon's.
+    """
     home = os.path.expanduser("~").rstrip("/")
     rows = (row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack))
     apps = {short(row.name): row for row in rows}

@@ -1,4 +1,4 @@
-"""Reads `devices`, `gpus` and the reserved devices of a compose service. Pure.
+"""Translates `devices`, `gpus` and the device reservations of a compose service. Pure.
 
 Source: the compose specification, "Deploy", `devices`.
 """
@@ -17,9 +17,9 @@ from consensus.model.devices import ALL, MOST_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.quantity import is_count
 
 _VENDORS = {"": None, "nvidia": NVIDIA, "amd": "amd.com"}
-"""By the name of Docker's driver."""
+"""The CDI (Container Device Interface) vendor for each Docker device driver."""
 _OF_NVIDIA = frozenset(("nvidia", "compat32", "compute", "display", "graphics", "utility", "video"))
-"""Capabilities. A container gets all that the GPU's CDI file has."""
+"""NVIDIA-specific capabilities. A container always gets everything in the GPU's CDI file."""
 
 
 class _Request(Struct, frozen=True, forbid_unknown_fields=True):
@@ -31,7 +31,7 @@ class _Request(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[str, Any]:
-    """Return the fields `devices`, `gpus` and `gpu_vendor` of the service at `place`."""
+    """Return the app fields `devices`, `gpus` and `gpu_vendor` for the service at `place` in the file."""
     fields: dict[str, Any] = {"devices": list(map(_join, service.devices))}
     for where, given in _list_requests(place, service):
         request = convert_or_note(given, _Request, where, notes)
@@ -50,7 +50,7 @@ def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[
 def _join(device: ComposeDevice) -> str:
     if not is_cdi_name(device.source):
         return f"{device.source}:{device.target or device.source}:{device.permissions}"
-    # The short form is split at the colon in names such as nvidia.com/gpu=0:1.
+    # Parsing the short syntax splits names such as nvidia.com/gpu=0:1 at the colon, so join them again.
     return device.source if device.target in (None, "", device.source) else f"{device.source}:{device.target}"
 
 
@@ -64,7 +64,7 @@ def _list_requests(place: str, service: ComposeService) -> Iterator[tuple[str, A
 
 
 def _add_request(fields: dict[str, Any], request: _Request) -> None:
-    """Raises ValueError."""
+    """Merge a device request into the app's `fields`. Raises ValueError if it is invalid or unsupported."""
     if request.options:
         raise ValueError("`options` are not supported")
     if request.device_ids and request.count not in (None, 0, "0"):
@@ -91,7 +91,7 @@ def _add_request(fields: dict[str, Any], request: _Request) -> None:
 
 
 def _read_count(count: int | str | None) -> int | str:
-    """Without a count, a request is for all GPUs. Raises ValueError."""
+    """Parse the `count` of a GPU request. A missing count means all GPUs. Raises ValueError if it is invalid."""
     if count in (None, ALL, -1, "-1"):
         return ALL
     if not is_count(str(count)) or int(str(count)) > MOST_DEVICES:

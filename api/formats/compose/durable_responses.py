@@ -1,4 +1,8 @@
-"""`durable_responses` in `x-hivemind` of services and at the top of a compose file, as the default of routes. Pure."""
+"""Applies the `x-hivemind.durable_responses` key of a compose file to its HTTP routes. Pure.
+
+With durable responses, the proxy holds a response until the app's writes have been replicated. The key may appear at
+the top level or in a service, and sets the default for the routes below it.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,10 @@ class _Top(Struct, frozen=True):
 def add_durable_responses(
     project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, AppSpec]:
-    """Return `apps`, which are by service and have their routes, with the setting. The innermost one wins."""
+    """Return `apps` with `durable_responses` set on their routes. The most specific setting wins.
+
+    `apps` is keyed by service name, and must already contain the routes.
+    """
     top = convert_or_note(restore_types(project.extension or {}), _Top, EXTENSION, notes) or _Top()
     result, is_requested = dict(apps), top.durable_responses
     for name, app in apps.items():
@@ -39,7 +46,10 @@ def add_durable_responses(
 
 
 def _enable(app: AppSpec, written: list[Any]) -> AppSpec:
-    """`written`: the routes as the file has them; none if they come from labels."""
+    """Enable durable responses on the app's routes, except redirects and routes that set the key themselves.
+
+    `written` holds the routes as they appear in the file, and is empty if they come from labels.
+    """
     explicit = {i for i, each in enumerate(written) if isinstance(each, dict) and FIELD in each}
     routes = [
         route if i in explicit or route.redirect is not None else replace(route, durable_responses=True)

@@ -1,4 +1,4 @@
-"""A compose file as text, with the files beside it."""
+"""API types that carry a compose file as text, together with the files that it refers to."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ class FileAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class LocalFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A file beside a compose file.
+    """A file in the directory of a compose file.
 
     Attributes:
-        encoding: `base64` for contents that are not text.
-        access: by default ``0644``, or ``0755`` if the file is `executable`, and root.
+        encoding: `base64` for binary contents.
+        access: the mode and owner. Defaults to ``0644`` (``0755`` if the file is `executable`), owned by root.
     """
 
     content: str
@@ -45,19 +45,19 @@ class LocalFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     @property
     def data(self) -> bytes:
-        """Raises ValueError if that is no base64."""
+        """The file's decoded bytes. Raises ValueError if `content` is invalid base64."""
         return base64.b64decode(self.content, validate=True) if self.encoding == "base64" else self.content.encode()
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A compose file as it is written.
+    """The unparsed text of a compose file, with the variables and other files needed to read it.
 
     Attributes:
-        variables: the contents of the file ``.env`` beside it.
-        environment: variables that take precedence over those, as the ones of a shell.
-        overrides: the names in `files` of compose files that override `file`, each those before it.
-        files: the files that it names, by their paths relative to it. The node has no others. A path with a final
-            slash is an empty directory.
+        variables: the contents of the ``.env`` file in the same directory.
+        environment: variables that take precedence over ``.env``, as shell variables do.
+        overrides: the names in `files` of compose files that override `file`. Later files override earlier ones.
+        files: the files that the compose file refers to, by relative path. The node can read no other files. A path
+            with a trailing slash is an empty directory.
     """
 
     file: str
@@ -68,12 +68,12 @@ class ComposeFiles(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def main(self) -> str:
-        """The name of `file` among the others."""
+        """A file name for the main compose file that does not collide with any name in `files`."""
         return next(name for number in count() if (name := f"compose{number or ''}.yaml") not in self.files)
 
     @property
     def all(self) -> Mapping[str, LocalFile]:
-        """All files by their paths. Raises ValueError if one is not below the folder of the compose file."""
+        """All files, keyed by path. Raises ValueError if a path is not inside the compose file's directory."""
         for path in self.files:
             if PurePath(path).anchor or ".." in PurePath(path).parts or PurePath(path) == PurePath():
                 raise ValueError(f"files: expected paths below the folder of the compose file, got {path!r}")
@@ -82,11 +82,11 @@ class ComposeFiles(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class ComposeAnswer(Struct, frozen=True):
-    """The project in a compose file. `compose`, `source` and `variables` are those of ``PUT /stacks/{stack_name}``.
+    """A parsed compose project. Pass `compose`, `source` and `variables` to ``PUT /stacks/{stack_name}``.
 
     Attributes:
-        source: the files without those of secrets.
-        web_ports: where a domain could lead, the likeliest first. Empty if the file has domains.
+        source: the submitted files, except those that contain secrets.
+        web_ports: candidate ports to route a domain to, the most likely first. Empty if the file already has domains.
         variables: the stack variables that the file was read with.
     """
 

@@ -1,4 +1,7 @@
-"""`image_updates` in `x-hivemind` of services, and at the top of a compose file for all of them. Pure."""
+"""Applies `x-hivemind.image_updates`, a compose file's policy for automatic image updates. Pure.
+
+The key may appear in a service, or at the top level as the default for all services.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ FIELD = "image_updates"
 
 
 def add_image_updates(project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]) -> dict[str, AppSpec]:
-    """Return `apps`, which are by the names of their services, with the setting. A service's own wins."""
+    """Return `apps`, keyed by service name, with `image_updates` set. A service's own value overrides the default."""
     default = _read(project.extension or {}, EXTENSION, notes)
     result = {}
     for name, app in apps.items():

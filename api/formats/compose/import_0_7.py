@@ -1,8 +1,10 @@
-"""Derives the source and the rendered specs of a stack that version 0.7.0 or a mixed cluster has deployed last.
+"""Reconstructs the source and rendered specs of a stack last deployed by version 0.7.0 or a mixed cluster.
 
-Those deploys stored only their resulting specs, and in the settings the values that each setting had replaced. The
-import removes the settings from the specs of the underlying deploy of files. It stores and deploys nothing. The format
-is released, so this module must not follow later changes of the rules.
+Newer deploys store the source (the specs as the stack's files define them) separately from the rendering (the specs
+with the stack's settings applied). The old deploys stored only the resulting specs, and recorded in the settings which
+values each setting had replaced. The import finds the last deploy that came from files, and removes the settings from
+its specs. It stores and deploys nothing. The old format is released, so this module must not follow later changes to
+the rendering rules.
 """
 
 from __future__ import annotations
@@ -49,9 +51,9 @@ _SEARCHED_FIELDS = EXPANDED_FIELDS | {"sidecars", "init_containers"}
 
 
 async def import_stack(call: Call, stack: str) -> Rendering:
-    """Return the rendering of the running stack. Raises ApiError.
+    """Reconstruct the rendering of the running stack. Raises ApiError.
 
-    A running value is a manual change only if no deploy since the last working one explains it.
+    A running value counts as a manual change only if no deploy since the last successful one explains it.
     """
     state = call.state
     live, rows = capture(state, stack, ReplacedObjects()), _list_effective_deploys(state, stack)
@@ -106,12 +108,12 @@ def _map_specs(objects: ReplacedObjects) -> dict[str, Any]:
 
 
 def _list_effective_deploys(state: State, stack: str) -> list[StackDeploy]:
-    """Return the deploys that have begun, and that no rollback or restore has replaced, the oldest first."""
+    """Return the deploys that have started and were not undone by a rollback or restore, oldest first."""
     current, rows, is_undone = find_current_deploy(state, stack), list[StackDeploy](), False
     swaps = [(each.swapped_at_s, each.number) for each in list_restores(state, stack) if each.swapped_at_s is not None]
     restored_at_s, restore = max(swaps, default=(0.0, -1))
     if current is not None and current.restore and not swaps:
-        # The restore has left the history, and no deploy has succeeded since.
+        # The restore has been pruned from the history, and no deploy has succeeded since.
         return []
     for row in reversed(list_deploys(state, stack)):
         is_current = current is not None and not current.restore and current.number == row.number
@@ -130,11 +132,14 @@ def _list_effective_deploys(state: State, stack: str) -> list[StackDeploy]:
 
 
 def _find_underlying(rows: list[StackDeploy]) -> int:
-    """Return the index of the deploy of files that the newest one builds on, or else of the oldest that is known to."""
+    """Return the index of the newest deploy that came from files rather than from a settings change.
+
+    If the history has a gap, return the oldest deploy that is known to use the same files as the newest deploy.
+    """
     index = len(rows) - 1
     while index > 0 and rows[index].source.settings:
         row, before = rows[index], rows[index - 1]
-        # The history may have dropped a deploy of other files between them.
+        # A deploy of different files between these two may have been pruned from the history.
         if before.number != row.number - 1 and before.source.commit != row.source.commit:
             break
         if before.number != row.number - 1 and not row.source.commit and _have_other_images(before, row):
@@ -154,7 +159,10 @@ def _has_failed(rows: list[StackDeploy], index: int) -> bool:
 
 
 def _infer_applied(rendered: W, live: Any, earlier: Collection[W]) -> W:
-    """Return `live` without the values that neither `rendered` nor one of the `earlier` specs has."""
+    """Infer the spec that deploys applied: `live` without its manual changes.
+
+    A value counts as manual if neither `rendered` nor any of the `earlier` specs has it.
+    """
     present = normalize(live)
     manual = set(list_differences(normalize(rendered), present))
     for spec in earlier:
@@ -167,9 +175,9 @@ def _infer_applied(rendered: W, live: Any, earlier: Collection[W]) -> W:
 
 
 async def import_target(call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None) -> Rendering:
-    """Return the rendering of a rollback target, which may name only the changed members. Raises ApiError.
+    """Reconstruct the rendering of a rollback target, which may list only the changed objects. Raises ApiError.
 
-    Its manual changes cannot be told from its source, and become a part of it.
+    Manual changes in the target cannot be distinguished from its source, so they become part of the source.
     """
     live = capture(call.state, stack, ReplacedObjects())
     added = load_deployed(call, stack).added_services
@@ -189,14 +197,14 @@ async def import_target(call: Call, stack: str, objects: ReplacedObjects, row: S
 async def import_source(
     call: Call, stack: str, objects: ReplacedObjects, origin: DeploySource, unsized: Collection[str]
 ) -> StoredSource:
-    """Return the source of all members of a stack, as a deploy or a recovery point has saved them. Raises ApiError."""
+    """Reconstruct a stack's source from the objects that a deploy or a recovery point saved. Raises ApiError."""
     settings = load_version(call, stack, objects.settings_version) or load_deployed(call, stack)
     row = find_files_secret(call.state, stack)
     has_files = row is not None and objects.files_version in (0, *row.versions)
     files = await load_files(call, stack, objects.files_version) if has_files else None
     variables, secret = omit_database_variables(settings.file_variables), dict(settings.secret_variables)
     if files is not None and origin.commit:
-        # A run has stored the variables that it used with the files.
+        # A pipeline run stored the variables that it used together with the files.
         known = load_settings(call, stack).file_variables | variables
         used = {name: text for name, text in files.environment.items() if name in known}
         variables |= {name: known[name] if PREFIX in known[name] else text for name, text in used.items()}
@@ -221,7 +229,7 @@ async def import_source(
     if not (secret or suspects):
         return source
     if (reading := await StoredStack(call, stack, source, objects.files_version).read_original(settings)) is None:
-        # Any of them may stand for a text that only happened to equal the value.
+        # Any of these references may have replaced text that only happened to equal the secret value.
         return replace(source, frozen=tuple(sorted(suspects)))
     read = reading.objects
     return replace(
@@ -237,7 +245,7 @@ async def import_source(
 
 
 def _remove_settings(spec: W, settings: StackSettings) -> W:
-    """Return a deployed spec as the files had it, before `settings` and without the mounts of its references."""
+    """Return a deployed spec as the files defined it, without `settings` and the mounts of secret variables."""
     hidden = settings.hidden.get(spec.name, FileValues())
     for database, each in hidden.connections.items():
         spec = without_variables(spec, (each.variable, mount_password(database).env or ""))
@@ -274,7 +282,10 @@ def _restore(container: Any, values: FileValues) -> Any:
 
 
 def _remove_false_references(own: Any, read: Any, suspects: Collection[str]) -> Any:
-    """Return `own` with the files' text wherever a search has put one of `suspects` in place of a part of it."""
+    """Return `own` with the original text from `read` wherever a `suspects` reference was inserted by mistake.
+
+    Old versions searched the specs for secret values, and replaced each match with a reference.
+    """
     if type(own) is not type(read):
         return own
     match own:

@@ -1,4 +1,4 @@
-"""The compose model: what ``docker compose config --format json`` prints, as far as Hivemind honours it."""
+"""Structs for the output of ``docker compose config --format json``, limited to what Hivemind supports."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class ComposeMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class ComposeFileMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A secret or a config in a container. `writable` is set for a file of the project that is mounted without `ro`."""
+    """A secret or config mounted in a container. `writable` is set for a project file mounted without `ro`."""
 
     source: str
     target: str | None = None
@@ -141,7 +141,7 @@ class ComposeDeploy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class ComposeServiceNetwork(Struct, frozen=True, kw_only=True):
-    """A network of a service. Hivemind honours only `aliases`."""
+    """A service's options for one network. Hivemind supports only `aliases`."""
 
     aliases: list[str] = []
     ipv4_address: str | None = None
@@ -155,7 +155,7 @@ class ComposeServiceNetwork(Struct, frozen=True, kw_only=True):
 
 
 class ComposeService(Struct, frozen=True, kw_only=True):
-    """A service, without the keys that Hivemind does not honour."""
+    """A compose service, without the keys that Hivemind does not support."""
 
     image: str | None = None
     entrypoint: list[str] | None = None
@@ -217,7 +217,7 @@ class ComposeService(Struct, frozen=True, kw_only=True):
 
 
 class ComposeNetwork(Struct, frozen=True, kw_only=True):
-    """A network. The keys from `driver` on only cause warnings."""
+    """A compose network. `driver` and the fields after it are ignored, and only cause warnings."""
 
     name: str | None = None
     external: bool = False
@@ -243,9 +243,9 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
     """A compose project.
 
     Attributes:
-        inactive: the services of its files whose profiles are not chosen. A deploy leaves them as they are.
-        inactive_mounts: for each of them, the container paths of its writable mounts.
-        unselected: of the inactive services that `--only` leaves out, the keys that the routes of others depend on.
+        inactive: the services whose profiles are not enabled. A deploy leaves them unchanged.
+        inactive_mounts: the container paths of each inactive service's writable mounts.
+        unselected: for each inactive service that `--only` excludes, the keys that other services' routes depend on.
     """
 
     services: dict[str, dict[str, Any]]

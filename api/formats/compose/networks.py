@@ -1,4 +1,4 @@
-"""The networks of a compose project, and who is in them. Pure."""
+"""Maps the networks of a compose project, and their members, to cluster networks. Pure."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from consensus.store.state import State
 _DEFAULT = "default"
 _ONE_OVERLAY = "ignored: all networks share the addresses and settings of the cluster's overlay"
 _DRIVERS = (None, "", "default", "bridge", "overlay")
-"""Those whose networks work as the cluster's do."""
+"""Docker network drivers that behave like the cluster's networks."""
 
 
 class Networks:
-    """The networks of `project`, deployed as `stack`."""
+    """Resolves the networks of `project` to cluster networks when it is deployed as `stack`."""
 
     def __init__(self, project: ComposeProject, stack: str) -> None:
         self._project = project
         self._stack = stack
 
     def make_fields(self, service: ComposeService) -> dict[str, Any]:
-        """Return the fields of an app by which it is in the networks of `service`."""
+        """Return the app fields `networks` and `internal` for `service`."""
         if service.network_mode not in (None, "", "bridge", "default"):
-            # Those that join the network of another service become a part of its app.
+            # A service that shares another service's network namespace becomes a sidecar of that app.
             return {}
         keys = list(service.networks) or [_DEFAULT]
         internal = all(self._get_declared(key).internal for key in keys)
@@ -36,9 +36,10 @@ class Networks:
         return self._project.networks.get(key) or ComposeNetwork()
 
     def _make_name(self, key: str) -> str:
-        """Return the cluster's name of a network.
+        """Return the cluster-wide name of a network.
 
-        As on Docker, a network has the stack's name before its own, unless the file gives it a whole name.
+        As in Docker, the name is prefixed with the stack's name, unless the network is external or the file sets an
+        explicit `name`.
         """
         declared = self._get_declared(key)
         if declared.external:
@@ -49,7 +50,7 @@ class Networks:
 
 
 def check_isolation(state: State, apps: Iterable[WorkloadSpec]) -> Iterator[Note]:
-    """Yield a note if the cluster cannot keep `apps` in networks that their file declares."""
+    """Yield a warning if `apps` declare networks but the cluster cannot enforce network isolation."""
     chosen = [app for app in apps if app.internal or app.networks not in ([], [f"{app.namespace}_{_DEFAULT}"])]
     if chosen and not any(map(state.filters_packets, state.nodes)):
         yield Note("networks", "ignored: no node is in the overlay, so all containers reach each other")

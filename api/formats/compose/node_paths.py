@@ -1,4 +1,7 @@
-"""Warnings about the paths of nodes that the services of a stack mount. Compose files take them for local ones."""
+"""Warnings about host paths that a stack's services mount.
+
+Authors of compose files often assume that these paths are on their own machine, but they refer to the cluster's nodes.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,12 @@ from consensus.model.workload import WorkloadSpec
 from runtime.volumes.host_paths import FIND_PATHS
 
 _OF_SYSTEM = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log|run))(/.*)?")
-"""Where the author means the files of the machine that runs the container."""
+"""System paths, for which the author does mean the machine that runs the container."""
 _PATIENCE_S = 2.0
 
 
 async def warn_of_node_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[str]:
-    """Ask the nodes for the paths that `apps` mount, and return a warning for each that may surprise their author."""
+    """Check which nodes have the host paths that `apps` mount, and return warnings about likely surprises."""
     users: dict[str, list[str]] = {}
     for app in apps:
         for path in sorted(app.host_paths):

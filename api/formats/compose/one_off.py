@@ -1,6 +1,7 @@
 """Prepares a one-off container of a compose project's service, as `docker compose run` does.
 
-The service's dependencies are created, updated or started. The deployed service, and all others, stay as they are.
+The service's dependencies are created, updated or started. The deployed service itself and all other services are left
+unchanged.
 """
 
 from __future__ import annotations
@@ -45,18 +46,18 @@ from runtime.engine.image_facts import ImageFacts
 
 _KINDS: Mapping[str, Literal["secret", "config-file"]] = {"secrets": "secret", "config_files": "config-file"}
 _Data = tuple[str, str]
-"""The table and the name of a secret or a config file."""
+"""Identifies a secret or a config file as (table, name)."""
 
 
 class OneOffBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The service to run.
+    """A request to prepare a one-off container for a service.
 
     Attributes:
         compose: the whole project, as for a deploy.
-        service: its name in the project.
+        service: the service's name in the project.
         decrypted: the values in `compose` that came from encrypted files.
         dependencies: whether to create, update and start the services that it depends on.
-        pull: whether to look up the tags of these services and of itself again.
+        pull: whether to resolve the image tags of the service and its dependencies again.
         inspect: whether to read the entrypoint and the command of the image.
     """
 
@@ -69,15 +70,16 @@ class OneOffBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class OneOffAnswer(Struct, frozen=True, kw_only=True):
-    """A service that is ready to run, once the apps among `objects` are up.
+    """The spec of a one-off container, which can run once the apps in `objects` are up.
 
     Attributes:
         spec: the service as a deploy of the project would run it. Send the fields that you need to `POST /deploy`,
             under another name and without the labels.
         objects: the dependencies, and the volumes, secrets and config files that they and the service need.
-        temporary: copies of the secrets and config files that have changed, but that deployed services use. Only
-            `spec` has them, so delete them after its container.
-        image_entrypoint, image_command: those of the image, with `inspect`; empty if it has none, or cannot be read.
+        temporary: temporary copies of changed secrets and config files whose originals deployed services still use.
+            Only `spec` uses the copies, so delete them after its container ends.
+        image_entrypoint, image_command: the image's entrypoint and command, if `inspect` was set; empty if the image
+            has none or cannot be read.
     """
 
     spec: dict[str, Any]
@@ -89,7 +91,10 @@ class OneOffAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_variables: Variables) -> OneOffAnswer:
-    """Raises ApiError, and then has changed nothing."""
+    """Deploy a service's dependencies and data, and return the spec of its one-off container.
+
+    Raises ApiError, in which case nothing was changed.
+    """
     values = select_secret_values(call, stack, body.compose, secret_variables)
     whole = await trio.to_thread.run_sync(
         lambda: translate_stack(call.state, body.compose, stack, secret_values=values)
@@ -105,7 +110,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     needed = _list_dependencies(whole, own) if body.dependencies else set()
     decrypted, _ = await separate_decrypted(call, stack, body.compose, None, body.decrypted)
     variables, seen = [*decrypted.items(), *secret_variables], check_request(call, stack)
-    # The request does not say which variables it has used, but all clients since 0.7.0 use the references.
+    # The request does not report which variables it used, but all clients since 0.7.0 use references.
     provenance = Provenance(referenced=settings.secret_variables)
     whole = await render_files(call, stack, replace(whole, notes=()), variables, provenance, labels=None, prune=False)
     # The service is planned, too, so that it gets the image that a deploy would give it.
@@ -116,7 +121,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     if own.sidecars:
         warnings.append(f"{service} gets a network of its own, and not that of the services with which it shares one")
     wanted, spec, temporary = _protect_shared_data(plan, _select(plan.wanted, needed, also=[spec]), spec, warnings)
-    # New settings of a volume would restart its deployed services.
+    # Skip volume updates, which would restart the deployed services that use the volumes.
     planned = await trio.to_thread.run_sync(plan.replan, wanted)
     warnings += await trio.to_thread.run_sync(check_writers, plan.state, stack, planned, wanted.project)
     done = await execute(call, [each for each in planned if (each.kind, each.verb) != ("volume", "update")], {})
@@ -149,7 +154,7 @@ def _list_data(specs: Iterable[WorkloadSpec]) -> set[_Data]:
 
 
 def _select(wanted: Wanted, names: Collection[str], also: Iterable[WorkloadSpec] = ()) -> Wanted:
-    """Return the apps and jobs with these names, with the data that they and the specs `also` need."""
+    """Narrow `wanted` to the named apps and jobs, and the data that they and the specs in `also` need."""
     specs = [*(spec for spec in wanted.workloads if spec.name in names), *also]
     data, volumes = _list_data(specs), {mount.name for spec in specs for mount in spec.all_volumes}
     return replace(
@@ -165,7 +170,7 @@ def _select(wanted: Wanted, names: Collection[str], also: Iterable[WorkloadSpec]
 
 
 def _extract_service(plan: Plan, workload: str, service: str) -> AppSpec:
-    """Return the container `service` of the planned app or job as an app of its own, with its digest."""
+    """Return the container `service` of a planned app or job as a standalone app, with its image digest."""
     planned, state = plan.wanted.apps.get(workload) or plan.wanted.jobs[workload], plan.state
     key = find_or_make_key(map_namespaces(state, "apps", "jobs"), plan.stack, workload)
     running: list[WorkloadSpec] = [state.jobs[key].spec] if key in state.jobs else []
@@ -178,7 +183,10 @@ def _extract_service(plan: Plan, workload: str, service: str) -> AppSpec:
 def _protect_shared_data(
     plan: Plan, wanted: Wanted, spec: AppSpec, warnings: list[str]
 ) -> tuple[Wanted, AppSpec, list[_Data]]:
-    """Leave out new values that would restart services beyond `wanted`, and give `spec` copies of them."""
+    """Skip updates of secrets and config files that would restart services outside `wanted`.
+
+    `spec` mounts temporary copies with the new values instead.
+    """
     renewed = {(each.kind, each.name) for each in plan.changes if each.verb == "update"}
     contents = {"secrets": dict(wanted.secrets), "config_files": dict(wanted.configs)}
     of_service, of_dependencies, suffix = _list_data([spec]), _list_data(wanted.workloads), RANDOM.randbytes(4).hex()

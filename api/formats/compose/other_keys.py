@@ -1,4 +1,4 @@
-"""Notes on the keys of a compose service that are not honoured. Pure."""
+"""Warnings and refusals for compose service keys that Hivemind does not support. Pure."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ IGNORED: Mapping[str, str] = {
     "pull_refresh_after": "ignored: use pull_policy",
     "storage_opt": _TUNING,
 }
-"""Keys without which a service works the same, or nearly so."""
+"""Keys that cause a warning, because a service works nearly the same without them."""
 REFUSED: Mapping[str, str] = {
     "credential_spec": "not supported: it is for Windows containers",
     "device_cgroup_rules": "not supported: list the devices in `devices`",
@@ -46,7 +46,7 @@ REFUSED: Mapping[str, str] = {
     "uts": "not supported",
     "volumes_from": "expected services with named volumes or paths, and no anonymous ones: name the volumes",
 }
-"""Keys that decide whether a service works."""
+"""Keys that make the deploy fail, because a service may not work without them."""
 
 
 def _note_on_build(place: str, image: str | None) -> Note:
@@ -57,9 +57,9 @@ def _note_on_build(place: str, image: str | None) -> Note:
 
 
 def check_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
-    """Return the notes on the keys of `service` that are not `known`, without extensions.
+    """Return a warning or refusal for each key of `service` that is not in `known`.
 
-    Empty values are as if they were missing.
+    Extension (`x-`) keys and empty values are skipped.
     """
     notes = []
     for key, value in service.items():

@@ -1,4 +1,7 @@
-"""`progress_deadline` in `x-hivemind` of services; docker compose would refuse it in `update_config`. Pure."""
+"""Applies `x-hivemind.progress_deadline`, the time limit for a compose service's rollout to progress. Pure.
+
+The key is an extension because docker compose would reject it in `update_config`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ FIELD = "progress_deadline"
 def add_progress_deadlines(
     project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, AppSpec]:
-    """Return `apps`, which are by the names of their services, with the deadline in their strategies."""
+    """Return `apps`, keyed by service name, with each service's deadline set in its update strategy."""
     result = dict(apps)
     for name, app in apps.items():
         own = project.services[name].get(EXTENSION)

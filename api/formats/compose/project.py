@@ -1,4 +1,4 @@
-"""Turns a compose project into the objects of a stack. Pure."""
+"""Translates a compose project into a stack's apps, jobs, volumes, secrets and configs. Pure."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _NFS_OPTION = "addr="
 def translate_project(project: ComposeProject, stack: str, *, proxy: str = "", has_route_rules: bool = True) -> Wanted:
     """Return the objects that `project` describes.
 
-    What cannot be honoured is in `notes`. `proxy` and `has_route_rules` are as in `add_routes`.
+    Unsupported settings are reported in the result's `notes`. `proxy` and `has_route_rules` are as in `add_routes`.
     """
     notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}
@@ -50,12 +50,12 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "", h
     other_names, networks = map_aliases(services, notes), Networks(project, stack)
     for name, service in services.items():
         place = f"services.{name}"
-        # Inherited mounts and external names are shared until here.
+        # Inherited mounts and external names were shared objects until here, so count their size now.
         shared.spend_tree((service.volumes, service.secrets, service.configs))
         mapping = ServiceMapping(name, service, stack, allowance)
         spec = replace(mapping.make_app(), **networks.make_fields(service))
         notes += mapping.notes
-        # Its texts may be shared with other services, and are copied when it is encoded. Ports are counted already.
+        # The spec may share strings with other services, and encoding copies them. Ports were already counted.
         get_allowance().spend_tree(replace(spec, ports=[]))
         valid = convert_or_note(msgspec.to_builtins(spec), AppSpec, place, notes)
         if valid is None:
@@ -113,7 +113,7 @@ def _route_services(
     proxy: str,
     has_route_rules: bool,
 ) -> Routed:
-    """Return `apps` with the routes that they would get in a deploy of the whole project."""
+    """Add routes to `apps`, taking into account the services that a partial deploy leaves out."""
     given = {name: each for name, each in project.unselected.items() if name not in project.services}
     found: list[Note] = []
     others, allowance = _select_services(replace(project, services=given), found), Allowance("ranges of ports")
@@ -134,12 +134,12 @@ def _route_services(
 
 
 def _list_services(app: AppSpec) -> list[str]:
-    """Return the services of which `app` consists: those that share a network have become sidecars."""
+    """Return the compose services that make up `app`. Services that share its network are its sidecars."""
     return [app.name, *(side.name for side in app.sidecars)]
 
 
 def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:
-    """Return the services that have an image."""
+    """Validate and return the services that have an image. Problems are appended to `notes`."""
     services = {}
     for name, given in project.services.items():
         place = f"services.{name}"
@@ -156,12 +156,12 @@ def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, Co
 
 
 def _apply_external_names(service: ComposeService, project: ComposeProject) -> ComposeService:
-    """Return `service` with the names that external volumes, secrets and configs have outside of the project."""
+    """Return `service` with its external volumes, secrets and configs renamed to their external names."""
     for kind in ("volumes", "secrets", "configs"):
         declared: Mapping[str, ComposeVolume | ComposeContent | None] = getattr(project, kind)
         names = {key: item.name for key, item in declared.items() if item is not None and item.external and item.name}
         if names:
-            # Files are called as in the project.
+            # The mounted file keeps the name that it has in the project.
             mounts = [
                 replace(mount, source=names[mount.source], target=mount.target or mount.source)
                 if mount.source in names
@@ -187,14 +187,17 @@ def _translate_volumes(
         volume = Volume(name=name, namespace=stack, labels=labels, created_at_s=0.0)
         if declared.driver not in (None, "local", "default"):
             notes.append(Note(f"volumes.{key}.driver", f"expected local, got {declared.driver!r}", refused=True))
-        elif any(options.values()):  # Templates fill all options from variables, which are mostly empty.
+        elif any(options.values()):  # Templates fill all options from variables, which are usually empty.
             volume = _translate_mounted_volume(volume, f"volumes.{key}.driver_opts", options, notes)
         volumes[name] = volume
     return volumes, frozenset(external)
 
 
 def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, str], notes: list[Note]) -> Volume:
-    """Return a volume with the options of Docker's local driver, which are those of mount(8)."""
+    """Translate the `driver_opts` of Docker's local driver into a hostpath, ephemeral or NFS volume.
+
+    The options are those of mount(8).
+    """
     kind, device = options.get("type", ""), options.get("device", "")
     mount_options = [option for option in options.get("o", "").split(",") if option]
     if kind == "none" and "bind" in mount_options:

@@ -1,4 +1,4 @@
-"""Reads a compose file that a client sent as text, with the files beside it that it sent, too."""
+"""Parses a compose file on the server, from its text and the supporting files that the client sent."""
 
 from __future__ import annotations
 
@@ -34,14 +34,16 @@ def read_project(
     stack_variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
 ) -> ComposeAnswer:
-    """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
+    """Parse and return the project in `files`. Raises InvalidRequest.
 
-    `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
-    again. Its `folders` are the volumes that began as copies of the project's files, and its `builds` the built images
-    that services run, as ``SERVICE=IMAGE``. `is_whole`: whether the project has no files besides these.
-    `stack_variables` and `secret_values`: as for `load`.
+    This function blocks, so call it in a worker thread.
+
+    `present` lists by name what the stack already has, so that those source files are not needed again: its `secrets`,
+    `volumes` and `images`; its `folders`, the volumes that began as copies of project folders; and its `builds`, the
+    built images that services run, as ``SERVICE=IMAGE``. `is_whole` says that the project has no files other than
+    `files`. `stack_variables` and `secret_values` are passed to `load`.
     """
-    # A folder of its own, so that no path of the file leads to files of this node.
+    # Use a private folder, so that no path in the compose file resolves to this node's files.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
         root = Path(folder)
         try:
@@ -91,7 +93,7 @@ def read_project(
 
 
 def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:
-    """Return `project` with the secrets and the built images that the stack has, where their sources are missing."""
+    """Return `project` with the stack's existing secrets and built images in place of missing sources."""
     secrets = {
         key: {"external": True}
         if _is_missing(item, project, given) and key.lower() in present.get("secrets", ())
@@ -102,7 +104,7 @@ def _add_present(project: Project, given: Collection[Path], present: Mapping[str
     running = dict(each.split("=", 1) for each in present.get("builds", ()))
     for key, service in services.items():
         image, kept = name_image(project.name, key, service), running.get(key.lower())
-        # A clone runs the image of its source's name, and after a rollback, the name refers to a newer build.
+        # A clone runs an image named after its source stack, and after a rollback the name refers to a newer build.
         if kept is not None and (not service.get("image") or tagged(kept.partition("@")[0]) == tagged(image)):
             image = kept
         if service.get("build") and (image == kept or tagged(image) in present.get("images", ())):
@@ -121,7 +123,7 @@ def _is_missing(item: Mapping[str, Any], project: Project, given: Collection[Pat
 def _find_missing_files(
     project: Project, folder: Path, given: Collection[Path], volumes: Mapping[str, bool]
 ) -> Iterator[str]:
-    # Without `beside`: those would be files of the node.
+    # Clear `beside`, because its paths would refer to this node's files.
     layout = MountLayout(replace(project, beside=frozenset()), folder, volumes, Allowance(GROWTH), copies=False)
     for kind in ("secrets", "configs"):
         for name, item in project.document.get(kind, {}).items():

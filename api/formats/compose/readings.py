@@ -1,4 +1,8 @@
-"""Reads a stack's files with two sets of variables, so that a render can apply the difference."""
+"""Interpolates a stack's stored compose files with both the old and the new stack variables.
+
+The difference between the two results is then applied to the stack's specs, so that a changed variable takes effect
+without a new deploy of the files.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +31,13 @@ BuildArguments = dict[str, dict[str, Any]]
 
 
 class Reading(Struct, frozen=True, kw_only=True):
-    """The result of reading the files with `variables`.
+    """The result of parsing and translating a stack's files with one set of `variables`.
 
     Attributes:
-        document: the project, with the name of its image in place of each build.
-        arguments: by built service.
-        revealed: the values of the secret variables that `objects` show.
-        interpreted: the secret variables whose values the loader has needed, as for a path or a build.
+        document: the project, with each build replaced by its image name.
+        arguments: the build arguments of each built service.
+        revealed: the values of the secret variables that appear as plaintext in `objects`.
+        interpreted: the secret variables whose actual values the loader needed, for example in a path or a build.
     """
 
     variables: Mapping[str, str]
@@ -52,16 +56,18 @@ async def read_files(
     secret_variables: Variables,
     new_secrets: Collection[str] = (),
 ) -> Reading:
-    """Read and translate files without building. Raises InvalidRequest if the node cannot, or if they are invalid.
+    """Parse and translate a stack's files without building images.
 
-    `new_secrets`: those that the request creates. Like those that exist, they need no file.
+    `new_secrets` names the secrets that the request creates. Like existing secrets, they need no source file. Raises
+    InvalidRequest if the files are invalid, or cannot be read on this node.
     """
     from api.formats.compose.reading import read_project
 
     state = call.state
     present = {**list_present(state, stack), "images": (), "builds": ()}
     present["secrets"] = {*present["secrets"], *new_secrets}
-    # The same for all readings, so the fields that the loader fills with them change only at the next deploy.
+    # These values are the same for every read, so fields that the loader fills from them change only at the next
+    # deploy.
     known = load_settings(call, stack).git_secret_values
     read = await trio.to_thread.run_sync(
         partial(read_project, stack, files, present, stack_variables=variables, secret_values=known)
@@ -97,7 +103,10 @@ def take_builds(stack: str, document: dict[str, Any], variables: Mapping[str, st
 
 
 def compare_readings(original: Reading, present: Reading) -> Readings:
-    """Return the input of a render, with the variables that need a build or a deploy of the files."""
+    """Compare two interpolations of a stack's files, and return the input for rendering its specs.
+
+    The result also lists the changed variables that take effect only after a build or a deploy of the files.
+    """
     old, new = original.variables, present.variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     changed = [name.removeprefix(FALLBACK_PREFIX) for name in changed]

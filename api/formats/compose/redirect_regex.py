@@ -1,8 +1,8 @@
-"""Reads the middleware RedirectRegex of Traefik as redirects of routes. Pure.
+"""Translates Traefik's RedirectRegex middleware into redirect routes. Pure.
 
-The usual patterns redirect a whole domain, or a few single paths. Such routes need no replica.
+Typical patterns redirect a whole domain or a few exact paths. Such routes need no running replica.
 
-Source: Traefik 3, "RedirectRegex". A request whose URL the replacement leaves as it is, is not redirected.
+Source: Traefik 3, "RedirectRegex". A request is not redirected if the replacement leaves its URL unchanged.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ from api.formats.compose.url_patterns import ANY_REST, Unreadable, UrlPattern
 from consensus.model.http_route import Redirect
 
 WELL_KNOWN = "/.well-known/"
-"""The paths below it are public by definition (RFC 8615), so no rule for them is meant to hide something."""
+"""Paths with this prefix are public by definition (RFC 8615), so a redirect of them is never access control."""
 
 
 def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool) -> dict[str | None, Redirect]:
-    """Return how a middleware with `options` redirects the requests to `domain`, by exact path; by None for all.
+    """Return the redirects that a RedirectRegex middleware with `options` applies to `domain`.
 
-    Raises ValueError if no redirects of routes do the same.
+    The result is keyed by exact path, and the key None means all paths. Raises ValueError if route redirects cannot
+    express the middleware.
     """
     regex, replacement = (
         unescape_dollars(options.get(f"redirectregex.{name}", "")) for name in ("regex", "replacement")
@@ -28,7 +29,7 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
     pattern, status = UrlPattern(regex), 308 if is_true(options.get("redirectregex.permanent", "")) else 307
 
     def find_target(path: str) -> str | None:
-        # A route with TLS also stands for a router of plain HTTP, and sends such clients to HTTPS by itself.
+        # A TLS route also replaces the plain HTTP router, and redirects HTTP clients to HTTPS automatically.
         for scheme in ("https", "http") if has_tls else ("http",):
             url = f"{scheme}://{domain}{path}"
             target = pattern.substitute(url, replacement)
@@ -40,7 +41,7 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
         target = find_target(f"/{ANY_REST}")
     except Unreadable:
         paths = pattern.list_paths()
-        # A pattern with an end hides nothing, because any query gets past it.
+        # A pattern anchored at its end protects nothing, because any query string bypasses it.
         if not all(is_whole or path.startswith(WELL_KNOWN) for path, is_whole in paths):
             raise
         targets = {path: find_target(path) for path, _ in paths}
@@ -56,6 +57,9 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
 
 
 def _redirect_path(to: str, status: int) -> Redirect:
-    """Return the redirect of a single path. With `keep_path`, an address that has a path gets only the query."""
+    """Return the redirect for one exact path.
+
+    If the target URL has a path, `keep_path` preserves only the request's query string.
+    """
     has_path = bool(to.partition("://")[2].partition("/")[2].strip("/"))
     return Redirect(to=to, status=status, keep_path=has_path and not {"?", "#"}.intersection(to))

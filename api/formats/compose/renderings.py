@@ -1,4 +1,7 @@
-"""Finds the rendering from which a deploy of a stack starts, whichever version has deployed the stack last."""
+"""Loads a stack's rendering: its source specs from the files, and the specs with its settings applied.
+
+Each deploy starts from the rendering. It is reconstructed if an older version last deployed the stack.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +25,10 @@ from consensus.store.state import State
 
 
 async def load_rendering(call: Call, stack: str) -> Rendering:
-    """Return the stack's source and rendered specs; empty ones for a new stack. Raises ApiError."""
+    """Return the stack's source and rendered specs, which are empty for a new stack. Raises ApiError."""
     if (stored := find_rendering(call.state, stack)) is not None:
         return stored
-    # A preview has production's settings, and so no record of what they have replaced.
+    # A preview uses production's settings, so it has no record of the values that they replaced.
     is_known = call.state.feature_level >= STACK_SETTINGS and stack not in call.state.previews
     if not (is_known and (list_rows(call.state, "apps", stack) or list_rows(call.state, "jobs", stack))):
         return Rendering()
@@ -34,9 +37,9 @@ async def load_rendering(call: Call, stack: str) -> Rendering:
 
 
 async def update_source(call: Call, stack: str, rendering: Rendering) -> Rendering:
-    """Return a rendering whose source has the present variables, for services that outlive their files.
+    """Return `rendering` with its source interpolated again with the current stack variables.
 
-    Raises ApiError.
+    This is for services that stay deployed although the new files omit them. Raises ApiError.
     """
     stored, settings = StoredStack(call.follow_up(), stack, rendering.source), load_settings(call, stack)
     if not stored.is_outdated(settings):
@@ -46,14 +49,17 @@ async def update_source(call: Call, stack: str, rendering: Rendering) -> Renderi
 
 
 async def render_running(call: Call, stack: str) -> tuple[StackSettings, Rendering]:
-    """Return the settings with the record of what they hide in the source, and the rendering. Raises ApiError."""
+    """Return the stack's settings and its rendering. Raises ApiError.
+
+    The returned settings record which source values they override.
+    """
     settings, rendering = load_settings(call, stack), await load_rendering(call, stack)
     rendered = await trio.to_thread.run_sync(render, stack, load_source(stack, rendering.source), settings, {})
     return rendered.settings, rendering
 
 
 def describe_running(state: State, stack: str) -> Wanted:
-    """Return the members of a stack as they are, or will be after their rollouts, with their images and secrets."""
+    """Return the stack's deployed apps and jobs, with their images and secrets, as of the end of any rollout."""
     apps = (as_request(state, find_coming_spec(state, app)) for app in list_rows(state, "apps", stack))
     jobs = (as_request(state, job.spec) for job in list_rows(state, "jobs", stack))
     return Wanted(

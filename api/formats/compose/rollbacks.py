@@ -1,4 +1,7 @@
-"""Rolls a stack back, together with its stored files: to its checkpoint, or to a retained deploy."""
+"""Rolls back a stack and its stored files, to its checkpoint or to a deploy in its history.
+
+The checkpoint records the objects that the last deploy replaced.
+"""
 
 from __future__ import annotations
 
@@ -49,11 +52,11 @@ from consensus.store.state import State
 
 
 class Rollback(Struct, frozen=True):
-    """The changes that return a stack to its checkpoint.
+    """A planned rollback of a stack to its checkpoint.
 
     Attributes:
-        warnings: what they cannot undo.
-        files: the operations that store the earlier files and settings again.
+        warnings: what the rollback cannot undo.
+        files: the operations that restore the earlier files and settings.
         record: the command that stores the next checkpoint.
     """
 
@@ -66,10 +69,10 @@ class Rollback(Struct, frozen=True):
 async def prepare_rollback(
     call: Call, known: StackCheckpoint, failed: Sequence[str] | None, row: StackDeploy | None = None
 ) -> Rollback:
-    """Plan the return to a checkpoint. Raises ApiError.
+    """Plan a rollback to a checkpoint. Raises ApiError.
 
-    `failed`: the services that made the deploy fail; None if a person requests the rollback of a deploy that worked.
-    `row`: the open deploy, whose manual changes stay.
+    `failed` names the services that made the deploy fail, and is None if a user requests the rollback of a successful
+    deploy. `row` is the deploy in progress, if any. Manual changes made during that deploy are kept.
     """
     state, stack = call.state, known.stack
     replaced = _add_last_successes(state, stack, known.before)
@@ -103,7 +106,7 @@ async def prepare_rollback(
         warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
     before = note_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
     checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_id(), before=before)
-    # The status of a stack from a repository has its failed run.
+    # A git-deployed stack records no failure here, since its status already shows the failed pipeline run.
     if failed and not known.is_of_run:
         secret = find_files_secret(state, stack)
         failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
@@ -113,20 +116,23 @@ async def prepare_rollback(
 
 
 def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> ReplacedObjects:
-    """Return a rollback target in which the one-shots that an earlier deploy left failed have their last good specs."""
+    """Return the rollback target `before` with the last successful spec of each failed one-shot service.
+
+    One-shot services, such as migrations, run to completion. An earlier deploy may have left them failed.
+    """
     row = state.stack_states.get(stack)
     if row is None or row.baseline is None:
         return before
     unproven = set(row.baseline.completed).difference(before.completed)
     names = sorted(name for name in unproven if name not in before.apps or before.apps[name] is not None)
     apps = before.apps | {name: row.baseline.apps[name] for name in names}
-    # With the source of the failed one-shots, a change of settings would start their dependents without them.
+    # If the source kept the failed one-shots, a settings change would start their dependents without them.
     rendering = row.baseline.rendering if names else before.rendering
     return replace(before, apps=apps, completed=[*before.completed, *names], rendering=rendering)
 
 
 async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
-    """Return to the stack's checkpoint. None if there is nothing to roll back. Raises ApiError."""
+    """Roll the stack back to its checkpoint. Returns None if there is nothing to roll back. Raises ApiError."""
     known = call.state.last_deploys.get(stack)
     if (known is None or (known.is_spent and known.failure is not None)) and failed is None:
         earlier = f"`hivemind stack history {stack}` lists the deploys for --to, and " * bool(
@@ -158,7 +164,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
 
 
 async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Deployed:
-    """Leave the rollback to the leader, which plans it again when the running migration or restore has ended."""
+    """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
     await rehearse_plan(call, plan.changes, applied=False)
     row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
@@ -168,7 +174,7 @@ async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Dep
 
 
 class DeployRollback(Struct, frozen=True):
-    """The changes that return a stack to the retained deploy `row`, and the operations that store its files again."""
+    """A planned rollback to the earlier deploy `row`, including the operations that restore its files."""
 
     row: StackDeploy
     plan: Plan
@@ -178,7 +184,10 @@ class DeployRollback(Struct, frozen=True):
 
 
 async def prepare_return(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
-    """Plan the rollback to a retained deploy. `restores_added`: see `choose_settings`. Raises ApiError."""
+    """Plan a rollback to a deploy in the stack's history. Raises ApiError.
+
+    For `restores_added`, see `choose_settings`.
+    """
     state, stack = call.state, row.stack
     call.identity.authorise_in(SEE_ENV, stack)
     rely_on_mounted_data(call, stack, row.objects)
@@ -191,7 +200,7 @@ async def prepare_return(call: Call, row: StackDeploy, *, restores_added: bool =
             stack,
             settings.objects,
             is_requested=True,
-            # As a deploy does, this starts a stopped stack as a whole.
+            # Like a deploy, this starts all services of a stopped stack.
             unsized=set(row.unsized).difference(settings.sized, map_stopped(state, stack)),
             secrets=settings.secrets,
         )
@@ -229,7 +238,7 @@ def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:
 
 
 def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> ReplacedObjects:
-    """Return the objects of a deploy, with None for the members that the stack has gained since."""
+    """Return a deploy's recorded objects, marking objects added to the stack since then for deletion (None)."""
     objects = {field: dict(getattr(recorded, field)) for field in MEMBER_KINDS.values()}
     for kind, spec in list_members(state, stack):
         if HOOK_LABEL not in spec.labels:
@@ -238,7 +247,10 @@ def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> Replac
 
 
 def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> None:
-    """Once a privileged service is gone, any member can write the secrets and config files that it mounted."""
+    """Limit the request to the permissions of those who wrote the data that privileged services would mount.
+
+    Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
+    """
     for spec in (*objects.apps.values(), *objects.jobs.values()):
         for table in data_uses.FIELDS if spec is not None and has_power(call.state, spec) else ():
             assert spec is not None

@@ -1,4 +1,4 @@
-"""The routes of services: those in `x-hivemind`, or else what labels of Traefik ask for. Pure."""
+"""Builds the HTTP routes of compose services, from `x-hivemind` or else from Traefik labels. Pure."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ SCHEDULE_FIELDS = (
     "retry_delay",
     "history",
 )
-"""The fields of a job that a service can have in its extension; see `schedules`."""
+"""The job fields that a service may set under `x-hivemind`; see `schedules`."""
 _INTEGER = re.compile(r"[-+]?[0-9](_?[0-9]){0,17}")
 _DECIMAL = re.compile(r"[-+]?[0-9]{0,18}\.[0-9]+")
 
 
 class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings of a service that compose files have no keys for. A text is the short form of a route."""
+    """A service's `x-hivemind` settings. A string in `routes` is the short form of a route."""
 
     routes: list[HttpRoute | str] | None = None
     durable_responses: bool = False
@@ -57,7 +57,7 @@ class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Routed(Struct, frozen=True):
-    """The apps with their routes, and the secrets with the users of these."""
+    """Apps with their routes, and the secrets that hold the routes' basic auth users."""
 
     apps: dict[str, AppSpec]
     secrets: dict[str, ComposeContent]
@@ -74,16 +74,17 @@ def add_routes(
     has_route_rules: bool = True,
     unselected: Collection[str] = (),
 ) -> Routed:
-    """Give the apps of a stack their routes, and collect the secrets that these need.
+    """Add routes to a stack's apps, and collect the secrets that the routes need.
 
     Args:
-        services: as in the file; those without an app count for nothing.
-        apps: by the names of their services.
+        services: the raw services from the file. Services without an app are ignored.
+        apps: the apps, keyed by service name.
         proxies: the services that run Traefik.
-        contents: the project's configs and secrets, among which Traefik's configuration may be.
-        proxy: the app that runs Traefik for the cluster; "" if none does. Labels are then for that one.
+        contents: the project's configs and secrets, which may include Traefik's configuration.
+        proxy: the app that runs Traefik for the cluster, or "". If set, labels are left to that app and create no
+            routes.
         has_route_rules: as in `Declared`.
-        unselected: those of the services that this deploy leaves as they are. Their labels count for the others.
+        unselected: the services that this deploy leaves unchanged. Their labels still affect other services' routes.
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_proxies(proxies, contents)
@@ -109,7 +110,7 @@ def add_routes(
             continue
         claims += labelled.claims
         if name in proxies:
-            # Its other labels are about its dashboard, or about all domains.
+            # Traefik's other labels configure its dashboard, or apply to all domains.
             notes += traefik.list_foreign_routers(name, labelled)
             continue
         notes += [note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS or not labelled.routes]
@@ -130,9 +131,9 @@ def add_routes(
 
 
 def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
-    """Return `value` with the numbers and flags that an app file would have, where the field's type `kind` has them.
+    """Convert the strings in `value` to numbers and booleans wherever the type `kind` expects those.
 
-    The scalars of compose files are texts, as are the values of variables.
+    Scalars in compose files are parsed as strings, and so are the values of variables.
     """
     kind = kind or inspect_type(_Extension)
     for each in kind.types if isinstance(kind, inspect.UnionType) else (kind,):
@@ -154,7 +155,7 @@ def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
 def _read_proxies(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
 ) -> tuple[Static, list[Note]]:
-    """Return the configuration of the file's Traefik, and the refusals that apply if labels become routes."""
+    """Return the static configuration of the file's Traefik, and the refusals that apply if labels become routes."""
     for name, service in proxies.items():
         try:
             if len(proxies) > 1:
@@ -178,14 +179,17 @@ def _translate_route(given: HttpRoute | str, place: str, notes: list[Note]) -> H
 
 
 def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
-    """Return `app` with `routes`, and with the ports that only these name."""
+    """Return `app` with `routes`, adding any port that a route targets but the app does not declare."""
     known = {port.container_port for port in app.ports if port.protocol == "tcp"}
     new = sorted({route.port for route in routes if isinstance(route.port, int)} - known)
     return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
 
 
 def _drop_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
-    """Return the nodes answer the domains themselves, on the ports that Traefik would take."""
+    """Remove the Traefik services in `left_out`, and all dependencies on them.
+
+    The nodes' built-in proxy serves the domains, on the ports that Traefik would bind.
+    """
     for name in sorted(left_out):
         notes.append(Note(f"services.{name}", "left out: every node serves the domains in the labels itself"))
     names = {apps[name].name for name in left_out}

@@ -1,6 +1,6 @@
-"""Services with a `schedule` in `x-hivemind`, which become scheduled jobs. Pure.
+"""Translates compose services with `x-hivemind.schedule` into scheduled jobs. Pure.
 
-Such a service is translated as an app first, so that it gets everything that a service gets.
+Such a service is first translated into an app, so that it supports all the usual service settings.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _OF_APPS = ("routes", "image_updates", "database", "without_copy")
 def read_schedules(
     project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, Mapping[str, Any]]:
-    """Return the job settings of the services that have a schedule. `apps` and the result are by service."""
+    """Return the job settings of each service that has a schedule. `apps` and the result are keyed by service."""
     schedules: dict[str, Mapping[str, Any]] = {}
     for name in apps:
         own, place = project.services[name].get(EXTENSION), f"services.{name}.{EXTENSION}"
@@ -46,9 +46,9 @@ def read_schedules(
 
 
 def drop_server_settings(name: str, app: AppSpec, notes: list[Note]) -> AppSpec:
-    """Return the app of a scheduled service without what only a server has.
+    """Return a scheduled service's app without the settings that apply only to long-running services.
 
-    These settings only cause a warning, because the service often inherits them by an anchor or `extends`.
+    These settings only cause a warning, because services often inherit them through a YAML anchor or `extends`.
     """
     labels = {label: value for label, value in app.labels.items() if not label.lower().startswith("traefik.")}
     ignored = {
@@ -68,7 +68,7 @@ def make_jobs(
     schedules: Mapping[str, Mapping[str, Any]],
     notes: list[Note],
 ) -> dict[str, JobSpec]:
-    """Return the jobs of the services in `schedules`. `apps` and the result are by their names in the cluster."""
+    """Return a job for each service in `schedules`. `apps` and the result are keyed by app name."""
     notes += _check_dependents(services, schedules)
     jobs = {}
     for service, settings in schedules.items():
@@ -85,14 +85,18 @@ def make_jobs(
 
 
 def check_level(state: State, jobs: Iterable[str]) -> Iterator[Note]:
-    """Refuse schedules while older nodes would neither hold the jobs for migrations, nor stop them with their stack."""
+    """Refuse schedules until all nodes are upgraded.
+
+    Older nodes would neither pause the jobs during migrations, nor stop them with their stack.
+    """
     for name in jobs if state.feature_level < SCHEDULED_SERVICES else ():
         message = "needs all nodes upgraded; until then, use `hivemind job create --schedule`"
         yield Note(f"services.{name}.{EXTENSION}.schedule", message, refused=True)
 
 
 def _make_job(app: AppSpec, settings: Mapping[str, Any], place: str, notes: list[Note]) -> JobSpec | None:
-    # As with the service's one container under docker compose: never two at once, and no retry unless `restart` asks.
+    # Mimic the single container under docker compose: no concurrent runs, and no retries unless `restart` asks for
+    # them.
     defaults: dict[str, Any] = {"concurrency_policy": "forbid"}
     if app.restart.policy != "on-failure":
         defaults["backoff_limit"] = 0

@@ -1,4 +1,4 @@
-"""Finds the variables of a stack's files and services that are secret, and keeps them secret when they are set."""
+"""Finds the secret variables in a stack's files and services, and keeps them secret when users set them."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _WITHOUT_DEFAULT = re.compile(r"\$(?:(\w+)|\{(\w+)(?:\}|:?\?))")
 
 def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
     """Return the variables of the stored ``.env``."""
-    # A deploy has read this text, but `source` may come from any client.
+    # A deploy has normally parsed this text already, but any client may send an invalid `source`.
     with suppress(ComposeError, TooLarge):
         return parse_env_variables(files.variables, files.environment)
     return {}
 
 
 def select_named(files: ComposeFiles, variables: Collection[str]) -> list[str]:
-    """Return those of the added databases' `variables` that the files may refer to."""
+    """Return the names in `variables`, which come from the stack's added databases, that the files may refer to."""
     from api.formats.compose.loader.sources import find_names
 
     texts = [files.file, files.variables, *(each.content for each in files.files.values())]
@@ -44,9 +44,9 @@ def select_named(files: ComposeFiles, variables: Collection[str]) -> list[str]:
 async def keep_secret(
     call: Call, stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted
 ) -> StackSettingsChange:
-    """Return `body` with `secret` for the new settings that replace a secret value, such as a template's password.
+    """Return `body` with `secret` set on each new variable that overrides a secret value.
 
-    Raises ApiError.
+    An example is a password that a template generated. Raises ApiError.
     """
     of_files: set[str] = set()
     if body.variables.keys() - settings.all_variables.keys() and (files := await load_files(call, stack)) is not None:

@@ -1,4 +1,8 @@
-"""Fills secret variables into the fields of a compose project in which nodes expand no references. Pure."""
+"""Substitutes the values of secret variables into compose fields that cannot hold references. Pure.
+
+A secret variable normally stays a reference, which the node expands when it starts the container. That works only in
+some fields, such as the environment and the command.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +30,16 @@ W = TypeVar("W", AppSpec, JobSpec)
 
 
 class FilledProject(Struct, frozen=True, kw_only=True):
-    """A project whose only references are those that nodes expand, and those without a value.
+    """A compose project after the substitution of secret values.
+
+    The only references left are those that nodes expand, and those that have no value.
 
     Attributes:
-        notes: a warning for each field that shows a value, and a refusal for each value that its field rejects.
-        missing: the references that needed a value, and have none.
-        used: the values that were filled in, by variable.
-        labels: the original text of each Traefik label that was filled, by its name and its filled text.
+        notes: a warning for each field that exposes a value, and a refusal for each value that is invalid for its
+            field.
+        missing: the references that needed a value but have none.
+        used: the substituted values, keyed by variable name.
+        labels: the original text of each substituted Traefik label, keyed by (label name, substituted text).
     """
 
     document: Mapping[str, Any]
@@ -42,7 +49,7 @@ class FilledProject(Struct, frozen=True, kw_only=True):
     labels: dict[tuple[str, str], str]
 
     def hide_values(self, wanted: Wanted) -> Wanted:
-        """Return the objects of `document` with references in their labels and notes, which need no values."""
+        """Return `wanted` with the secret values in its labels and notes replaced by references again."""
 
         def restore(specs: Mapping[str, W]) -> dict[str, W]:
             return {
@@ -62,9 +69,10 @@ class FilledProject(Struct, frozen=True, kw_only=True):
 def fill_secret_fields(
     compose: Mapping[str, Any], secret_values: Mapping[str, str], *, labels_make_routes: bool = True
 ) -> FilledProject:
-    """Return the project with `secret_values`, by variable name, in the fields that cannot hide them. Raises TooLarge.
+    """Substitute `secret_values`, keyed by variable name, into the fields that cannot hold references.
 
-    `labels_make_routes` is false if an app runs Traefik, so that no route shows what Traefik's labels contain.
+    `labels_make_routes` is false if an app runs Traefik, in which case no route exposes the contents of Traefik labels.
+    Raises TooLarge.
     """
     notes: list[Note] = []
     missing: list[Unresolved] = []
@@ -76,13 +84,13 @@ def fill_secret_fields(
         if _can_keep_reference(path):
             return text
         if path[2:3] == ("build",):
-            # The node that builds fills these.
+            # The build node substitutes these.
             unknown = (name for name in list_variables(text) if name not in secret_values)
             missing.extend(Unresolved(format_path(path), name, is_expandable=True) for name in unknown)
             return text
         filled, label = fill(text, secret_values), _find_label(path)
         is_of_traefik = label.lower().startswith("traefik.")
-        # Logins become a secret.
+        # Basic auth users are stored in a secret, so they are not exposed.
         is_shown = not is_of_traefik or (labels_make_routes and not label.lower().endswith(".basicauth.users"))
         place = format_path(path[:-1] if path[-1:] == ("short",) else path)
         for name in list_variables(text):
@@ -113,7 +121,7 @@ def fill_secret_fields(
 
 
 def map_shown_values(wanted: Wanted, secret_values: Mapping[str, str]) -> dict[str, str]:
-    """Return those of `secret_values` that the translated objects show in a field."""
+    """Return the entries of `secret_values` that appear as plaintext in a field of the translated objects."""
     messages = {note.message for note in wanted.notes}
     return {name: value for name, value in secret_values.items() if describe_shown(name) in messages}
 
@@ -127,7 +135,7 @@ def _find_label(path: FieldPath) -> str:
 
 
 def _can_keep_reference(path: FieldPath) -> bool:
-    """Return whether the field becomes one in which references are expanded, or has no effect."""
+    """Return whether a field may keep a reference, because nodes expand it there or the field is ignored."""
     if label := _find_label(path):
         return not label.lower().startswith(("traefik.", "hivemind."))
     match path:

@@ -1,4 +1,4 @@
-"""Turns a service of a compose file into an app. Pure."""
+"""Translates one compose service into an app spec. Pure."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ _LAST_PORT = 65535
 
 
 class ServiceMapping:
-    """The app of one service. `make_app` raises TooLarge.
+    """Translator from one compose service to an app spec. `make_app` raises TooLarge.
 
     Attributes:
-        notes: what the app does otherwise.
-        unnumbered_ports: as in `Wanted`.
+        notes: warnings and refusals for settings that the app does not reproduce exactly.
+        unnumbered_ports: the published ports that specify no host port, as in `Wanted`.
     """
 
     def __init__(self, name: str, service: ComposeService, stack: str, allowance: Allowance) -> None:
@@ -63,7 +63,7 @@ class ServiceMapping:
         self.notes.append(Note(f"services.{self._name}.{key}", message, refused))
 
     def _read(self, key: str, value: str | int | None, parse: Callable[[str | int], int]) -> int | None:
-        """Return the number that `value` means. Without one, None, which a note explains."""
+        """Parse `value` as a number. Returns None if it is unset, or records a refusal and returns None if invalid."""
         try:
             return None if value is None else parse(value)
         except ValueError as error:
@@ -81,7 +81,7 @@ class ServiceMapping:
             "name": self._name.lower(),
             "namespace": self._stack,
             "image": service.image or "",
-            # Also an empty one replaces that of the image.
+            # An empty entrypoint also overrides the image's entrypoint.
             "entrypoint": service.entrypoint,
             "command": None if service.entrypoint is None else service.command,
             "args": service.command if service.entrypoint is None else None,
@@ -116,7 +116,7 @@ class ServiceMapping:
             if value not in (None, [], False, ""):
                 fields[name] = value
         if service.stdin_open or service.tty:
-            # Shells and other interpreters end at once if they have neither.
+            # Shells and other interpreters exit immediately without an open stdin or a terminal.
             fields["stdin_open"] = True
         if service.dns and service.network_mode not in ("host", "none"):
             self._note("dns", "these resolvers replace the cluster's, so the service finds no other service by name")
@@ -204,7 +204,7 @@ class ServiceMapping:
             first: Any
             first, _, last = (port.published or "").partition("-")
             if is_on_host:
-                # The port of the container stays, so that a replica does not start beside one that has it.
+                # Keep the container port, so that a replica is not placed on a node where another replica uses it.
                 if (port.target, port.protocol) not in seen:
                     yield Port(container_port=port.target, protocol=port.protocol)
                 seen.add((port.target, port.protocol))
@@ -215,7 +215,7 @@ class ServiceMapping:
             if port.mode not in ("ingress", "host"):
                 self._note(f"ports[{i}].mode", f"expected ingress or host, got {port.mode!r}", refused=True)
             if port.host_ip == ALL_IPV4 and replace(port, host_ip="::") in of_ipv6:
-                # Together, the two entries are one port at all addresses.
+                # Together, the IPv4 and IPv6 entries publish one port on all addresses.
                 continue
             mapped = Port(
                 container_port=port.target,
@@ -240,8 +240,8 @@ class ServiceMapping:
                     yield Port(container_port=number, protocol=protocol or "tcp")
 
     def _depends_on(self) -> Iterator[Dependency]:
-        # docker compose adds a dependency with `restart` for each of these. Here, links are names, and services that
-        # share a network restart together.
+        # docker compose adds a dependency with `restart` for each link and shared network. In Hivemind, links are only
+        # aliases, and services that share a network already restart together.
         shared = (self._service.network_mode or "").removeprefix("service:")
         used = {shared, *(link.partition(":")[0] for link in self._service.links)}
         for name, dependency in self._service.depends_on.items():
@@ -349,7 +349,7 @@ class ServiceMapping:
         return LifecycleAction(command=hooks[0].command) if hooks else None
 
     def _map_namespaces(self) -> dict[str, Any]:
-        """Return the settings of the network, processes and memory that the service shares with its node."""
+        """Return the app fields for the network, PID and IPC namespace modes."""
         fields: dict[str, Any] = {}
         for name, field in (("network_mode", "network_mode"), ("pid", "pid"), ("ipc", "ipc")):
             mode = getattr(self._service, name)
@@ -455,7 +455,7 @@ _SAME = (
     "stop_signal",
     "stop_grace_period",
 )
-"""Keys that mean the same in the spec of an app."""
+"""Compose keys that have the same name and meaning in an app spec."""
 
 
 def _parse_whole_number(value: str | int) -> int:
@@ -465,7 +465,7 @@ def _parse_whole_number(value: str | int) -> int:
 
 
 def _parse_mode(value: str | int) -> int:
-    """Parse ``0440``, ``0o440`` or ``440``, and the same as a decimal number: 288."""
+    """Parse a file mode: an octal string (``0440``, ``0o440`` or ``440``), or the equal integer (288)."""
     digits = str(value).removeprefix("0o")
     if re.fullmatch(r"[0-9]{1,5}", digits):
         is_octal = isinstance(value, str) and re.fullmatch(r"[0-7]+", digits)

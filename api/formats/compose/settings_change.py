@@ -1,4 +1,7 @@
-"""Changes the settings of a stack by a new deploy of its stored source. It needs no git server, registry or build."""
+"""Changes a stack's settings (variables, domains and service fields) and redeploys its stored source.
+
+This needs no git server, registry or build.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ _MAX_NAMED_CHANGES = 20
 
 
 async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> StackAnswer:
-    """Store the changed settings, and deploy them. Raises ApiError, and has changed nothing then."""
+    """Store the changed settings and deploy them. Raises ApiError, in which case nothing was changed."""
     if call.state.feature_level < STACK_SETTINGS:
         raise translate_refusal(refuse_level(call.state.feature_level, STACK_SETTINGS))
     if (preview := call.state.previews.get(stack)) is not None and preview.has_namespace:
@@ -127,9 +130,9 @@ def _check_removals(place: str, changes: VariableChanges, known: Collection[str]
 def _check_services(
     stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted, rendered: Collection[str]
 ) -> None:
-    """Raise NotFound and InvalidRequest for changes that name something that does not exist.
+    """Check that each change applies to the service it names. Raises NotFound, InvalidRequest or Conflict.
 
-    `rendered`: the services that the next deploy creates again if a user has deleted them.
+    `rendered` names the services that the next deploy would recreate if a user has deleted them.
     """
     for name, change in body.services.items():
         place, own = f"services.{name}", settings.get_service(name)
@@ -168,14 +171,20 @@ def _check_services(
 
 
 def _has_own_services(running: Wanted, settings: StackSettings) -> bool:
-    """A database may be added before the first deploy of the files."""
+    """Return whether the stack runs any service other than added databases.
+
+    A database may be added before the first deploy of the stack's files.
+    """
     return any(spec.name not in settings.databases for spec in running.workloads)
 
 
 def _check_clients(
     place: str, clients: Iterable[str], own: ServiceSettings, settings: StackSettings, running: Wanted
 ) -> None:
-    """Before the first deploy of the files, the services are not known."""
+    """Raise NotFound if a database's client list names an unknown service.
+
+    Any name is accepted before the first deploy of the files, when the services are not yet known.
+    """
     known = sorted({*running.apps, *running.jobs} - settings.databases.keys())
     chosen = own.database.services or () if own.database else ()
     for name in (name for name in clients if known and name not in known and name not in chosen):
@@ -189,7 +198,7 @@ def _warn_of_short_secrets(settings: StackSettings, names: Collection[str]) -> I
 
 
 def _describe_source(source: StoredSource, body: StackSettingsChange) -> DeploySource:
-    """Return where the rendered code comes from, with the names of the changed settings."""
+    """Return the origin of the deployed code (git, template or files), with the names of the changed settings."""
     return DeploySource(
         kind="git" if source.commit else "template" if source.template else "files",
         commit=source.commit,

@@ -1,4 +1,4 @@
-"""Adds the settings of a stack to its files, in the form that docker compose reads. Pure."""
+"""Exports a stack's settings into its compose files, in a form that docker compose can read. Pure."""
 
 from __future__ import annotations
 
@@ -30,19 +30,19 @@ _LIMITS = {
     "memory_limit": ("limits", "memory"),
 }
 _SHORT_KEYS = {"cpu_limit": "cpus", "memory_limit": "mem_limit", "memory": "mem_reservation", "replicas": "scale"}
-"""Docker Compose refuses a service whose short key differs from the one in `deploy`."""
+"""The short compose key for each setting. Docker Compose rejects a service if it differs from `deploy`."""
 _SECRET_REFERENCE = re.compile(rf"\$\$\({PREFIX}(\w+)\)")
 _COMMAND = ("entrypoint", "command", "args")
 _OF_DATABASES = {"secrets", "image_volumes"}
-"""A variable replaces the secret with the password."""
+"""Fields of an added database that are not reported as lost. A variable replaces the password's secret."""
 
 
 class _Reset:
-    """Removes a key of the files before."""
+    """Marker for YAML's `!reset` tag, which removes a key that an earlier compose document set."""
 
 
 class _Dumper(yaml.SafeDumper):
-    """Quotes all texts, because YAML 1.1 and 1.2 disagree on which ones are numbers."""
+    """YAML dumper that quotes all strings, because YAML 1.1 and 1.2 disagree on which ones are numbers."""
 
 
 _Dumper.add_representer(str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, '"'))
@@ -50,9 +50,9 @@ _Dumper.add_representer(_Reset, lambda dumper, _: dumper.represent_scalar("!rese
 
 
 def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) -> ComposeFiles:
-    """Return `files` with the stack variables in ``.env``, and the other settings as a last YAML document.
+    """Return `files` with the stack variables added to ``.env``, and other settings appended as a YAML document.
 
-    Secret values are left out, and so are the settings of services that are not `running`.
+    Secret values are omitted, and so are the settings of services that are not in `running`.
     """
     from api.formats.compose.spec_export import PROJECT_NAME
 
@@ -99,7 +99,7 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
 
 
 def _select_variables(files: ComposeFiles, settings: StackSettings) -> dict[str, str]:
-    """Return the stack variables, and the variables of added databases that the files name and do not set."""
+    """Return the stack variables, plus the added databases' variables that the files use but do not set."""
     variables, of_databases = settings.file_variables, settings.database_variables
     own = {name: text for name, text in variables.items() if name not in of_databases or name in settings.all_variables}
     given = {*parse_dot_env(files), *files.environment}
@@ -108,7 +108,10 @@ def _select_variables(files: ComposeFiles, settings: StackSettings) -> dict[str,
 
 
 def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings) -> str:
-    """Return ``.env`` with `variables`. Those of databases come first, because its own lines may name them."""
+    """Return the ``.env`` text with `variables` added.
+
+    Database variables are put first, because the existing lines may refer to them.
+    """
 
     def write(name: str, value: str) -> str:
         if not any(refer_to_password(database) in value for database in settings.databases):
@@ -124,7 +127,7 @@ def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings
 
 
 def _map_overriding(settings: StackSettings, running: Wanted) -> dict[str, dict[str, Variable]]:
-    """Return the stack variables that replace a database's URL, by the services that have them."""
+    """Return the stack variables that override a database's URL, keyed by the service that uses them."""
     known, found = settings.file_variables, dict[str, dict[str, Variable]]()
     for name in (name for name, each in settings.variables.items() if each.overrides_database):
         for spec in (spec for spec in running.workloads if spec.env.get(name) == known[name]):
@@ -147,7 +150,7 @@ def _add_connections(service: dict[str, Any], name: str, settings: StackSettings
 
 
 def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
-    """Return the keys for an added service or a patch, and the fields that compose cannot express."""
+    """Return the compose keys for an added or patched service, and the fields that compose cannot express."""
     from api.formats.compose.spec_export import write_extension, write_spec
 
     if settings.extends:
@@ -164,7 +167,7 @@ def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[d
         if each.value is None and each.path[0] == "env" and each.path[1:]:
             service.setdefault("environment", {})[each.path[1]] = _Reset()
         elif each.value is None or each.value == msgspec.to_builtins(getattr(base, each.path[0], None)):
-            # A later document adds to the files, and says nothing where a setting has the default.
+            # An appended document only adds to the files, so it cannot express a reset to the default.
             lost += [name_path(each.path)] * (each.path != ("image",))
     return {key: value for key, value in service.items() if key in named or key not in ("image", "restart")}, lost
 
@@ -193,7 +196,7 @@ def _write_service(
 
 
 def _escape(value: Any) -> Any:
-    """Compose would replace ``$NAME`` in any value."""
+    """Escape every ``$`` in `value`, recursively, so that Compose does not interpolate it."""
     if isinstance(value, dict):
         return {key: _escape(each) for key, each in value.items()}
     if isinstance(value, list | tuple):

@@ -1,7 +1,8 @@
-"""Renders a stack for a change of its settings, and reapplies its manual changes.
+"""Computes a stack's new specs after a settings change, preserving manual changes to its services.
 
-The whole source is rendered with all settings, so a change also brings what earlier, failed ones have not. The running
-specs only contribute their manual changes, and the versions of secrets that they have.
+To render is to apply the settings to the source, the specs as the stack's files define them. The whole source is
+rendered with all settings, so a change also applies what earlier, failed changes did not. The running specs contribute
+only their manual changes and the secret versions that they use.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
 _Data = tuple[str, str]
-"""The table and the name of a secret or config file."""
+"""Identifies a secret or a config file as (table, name)."""
 _FROZEN = "the services got its value as text, which only a deploy of the files replaces"
 
 
@@ -63,7 +64,10 @@ async def render_change(
     previous: Rendering,
     running: Wanted,
 ) -> tuple[Wanted, list[str]]:
-    """Return the objects that the change deploys, and warnings. `settings`: before and after it. Raises ApiError."""
+    """Return the objects that a settings change deploys, and warnings. Raises ApiError.
+
+    `settings` holds the settings before and after the change.
+    """
     present, changed = settings
     previous = _adopt_named(previous, running, body, present)
     stored = StoredStack(call, stack, previous.source)
@@ -77,7 +81,7 @@ async def render_change(
     rendered = await complete_render(call, stack, replace(new.objects, notes=notes))
     others = [old]
     if body.variables and _has_manual_changes(previous, running):
-        # The fields that name a variable also count if it gets the same value again, or another secret one.
+        # Fields that use a variable count as set even if it gets the same value again, or a different secret value.
         without = replace(
             changed, variables={key: each for key, each in changed.variables.items() if key not in body.variables}
         )
@@ -117,7 +121,7 @@ async def render_change(
 
 
 def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -> bool:
-    """Return whether stack variables have changed without a deploy, as by the flags of a run that has failed."""
+    """Return whether stack variables changed without being deployed, such as by the flags of a failed pipeline run."""
     current = find_current_deploy(call.state, stack) or find_newest_deploy(call.state, stack)
     if current is None or current.objects.settings_version == find_settings_version(call.state, stack):
         return False
@@ -126,7 +130,7 @@ def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -
 
 
 def _list_rotated(call: Call, stack: str, rendered: Wanted, derived: Collection[str]) -> set[_Data]:
-    """Return the `derived` secrets that lack their values, because a secret that a variable names has a new one."""
+    """Return the `derived` secrets that are out of date because a secret that a variable refers to was rotated."""
     return {
         ("secrets", name)
         for name, each in rendered.secrets.items()
@@ -136,7 +140,7 @@ def _list_rotated(call: Call, stack: str, rendered: Wanted, derived: Collection[
 
 
 def _adopt_named(previous: Rendering, running: Wanted, body: StackSettingsChange, settings: StackSettings) -> Rendering:
-    """Return a rendering whose source includes the manually created members that get a setting."""
+    """Return `previous` with the manually created apps and jobs that the change targets added to its source."""
     named = body.services.keys() - settings.added_services - {*previous.apps, *previous.jobs, *previous.obsolete}
     own = running.select(named)
     apps, jobs = ({name: follow_newest(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs))
@@ -157,7 +161,7 @@ def _is_same(old: Rendered, new: Rendered) -> bool:
 
 
 async def _find_stale_secrets(stored: StoredStack, present: StackSettings, changed: StackSettings) -> dict[str, str]:
-    """Return the secret variables whose new values cannot reach all their uses, with the reasons."""
+    """Return the changed secret variables that cannot be updated everywhere they are used, each with the reason."""
     before, after = (name_references(each.secret_variables) for each in (present, changed))
     names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
     readings = await stored.read_twice(changed) if names else None
@@ -168,9 +172,10 @@ async def _find_stale_secrets(stored: StoredStack, present: StackSettings, chang
 
 
 class _Merge:
-    """Combines a new render with the `running` services, which `previous` has rendered. Its methods block.
+    """Merges newly rendered specs with the manual changes of the `running` services. Its methods block.
 
-    `outdated`: the contents that depend on variables which changed before this request.
+    `previous` is the rendering that was last deployed. `outdated` lists the secrets and config files that depend on
+    variables which changed before this request.
     """
 
     def __init__(
@@ -189,9 +194,10 @@ class _Merge:
         self._applied, self._running = previous.apps | previous.jobs, running.specs
 
     def select_changes(self, rendered: Wanted, new: Rendered, others: Collection[Rendered]) -> Wanted:
-        """Return the objects that the deploy changes or must observe. It spares the other members.
+        """Return the objects that the deploy must change or wait for. The stack's other objects are left alone.
 
-        `rendered` is `new` as the cluster gets it. `others` are renders without the change, the first one before it.
+        `rendered` is `new` in the form that the cluster receives. `others` are renders without the change, the first
+        being the render from before the change.
         """
         specs = {}
         for name, spec in rendered.specs.items():
@@ -204,9 +210,9 @@ class _Merge:
         for name in specs.keys() & self._running.keys() - self.unapplied:
             specs[name] = keep_versions(specs[name], self._running[name], renewed)
         newest = find_newest_deploy(self._state, self._stack)
-        # After an unfinished or failed deploy, success must mean that the whole stack serves.
+        # After an unfinished or failed deploy, include all services, so that success means the whole stack is serving.
         is_proven = newest is None or newest.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
-        # The deploy also dismisses the failed updates of services that are as wanted.
+        # The deploy also dismisses the failed rollouts of services that already have the desired spec.
         failed = {short(app.name) for app in list_rows(self._state, "apps", self._stack) if app.failed_rollout}
         chosen = {
             name: spec
@@ -228,13 +234,13 @@ class _Merge:
             secrets={name: each for name, each in rendered.secrets.items() if ("secrets", name) in renewed},
             configs={name: each for name, each in rendered.configs.items() if ("config_files", name) in renewed},
             spared=frozenset(spared | {("network-policy", each.name) for each in policies}),
-            # Removing the setting of a replica count returns to the files' default.
+            # Removing a replica count setting restores the count from the files.
             unsized=rendered.unsized - {name for name, each in self._body.services.items() if each.replicas is None},
             pins=True,
         )
 
     def _merge(self, name: str, spec: Any, named: set[Path]) -> Any:
-        """Return the spec of a service with its manual changes; None if a user has deleted it."""
+        """Return a service's spec with its manual changes reapplied, or None if a user has deleted the service."""
         live, applied, change = self._running.get(name), self._applied.get(name), self._body.services.get(name)
         if (change is not None and change.spec is not UNSET) or applied is None:
             return spec
@@ -245,7 +251,7 @@ class _Merge:
         if not type(live) is type(applied) is type(spec):
             return spec
         if isinstance(live, AppSpec) and not live.replicas:
-            # A variable that fills the replica count starts no stopped service.
+            # A variable that sets the replica count must not start a stopped service.
             named.discard(("replicas",))
         merged = keep_manual_changes(spec, applied, live, named.union(self._list_named(spec)))
         if change is None or not isinstance(merged, AppSpec):
@@ -259,16 +265,16 @@ class _Merge:
         return replace(merged, routes=[route for route in merged.routes if not change.removes(route)])
 
     def _list_named(self, spec: Any) -> Iterator[Path]:
-        """Yield the fields that the request sets for a service, even if it gives them the values of the files."""
+        """Yield the field paths that the request sets for a service, even if the values equal those in the files."""
         prefixes: dict[str, Path] = {side.name: ("sidecars", side.name) for side in spec.sidecars} | {spec.name: ()}
         for service, change in self._body.services.items():
-            # A domain and path belong to one service.
+            # Each domain and path belongs to only one service.
             yield from (("routes", identify_route(route)) for route in change.routes)
             if (prefix := prefixes.get(service)) is not None:
                 yield from ((*prefix, *path) for path in change.list_paths())
 
     def _list_renewed(self, rendered: Wanted, new: Rendered, old: Rendered, specs: Mapping[str, Any]) -> set[_Data]:
-        """Return the contents to store. Others stay as they are, so that a `secret update` survives."""
+        """Return the secrets and config files to write. The rest are left alone, so a `secret update` survives."""
         # The newest version of a generated secret may be from a change that was rolled back.
         gained = {
             data

@@ -1,4 +1,4 @@
-"""What a rollback does with the settings of a stack."""
+"""Decides which stack settings (variables, domains and service fields) a rollback restores or keeps."""
 
 from __future__ import annotations
 
@@ -54,13 +54,13 @@ _NOT_STORED = "the earlier settings are no longer stored, so today's are kept"
 
 
 class RestoredSettings(Struct, frozen=True):
-    """The objects to roll back to, and the operations that store their settings, by title.
+    """The objects that a rollback restores, and the operations that store their settings, keyed by title.
 
     Attributes:
-        sized: the apps whose replica count a setting decides now or decided then.
-        settings: what `operations` store for a requested rollback; None if the stack has no settings.
-        secrets: the generated secrets that get the earlier values of their variables again.
-        kept: the added services that stay as they are today.
+        sized: the apps whose replica count comes from a setting, either now or in the rollback target.
+        settings: the settings that `operations` store for a user-requested rollback; None if the stack has no settings.
+        secrets: the generated secrets that are reset to the earlier values of their variables.
+        kept: the services added through settings that stay as they currently are.
     """
 
     objects: ReplacedObjects
@@ -75,9 +75,10 @@ class RestoredSettings(Struct, frozen=True):
 async def restore_settings(
     call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None, *, restores_added: bool = False
 ) -> RestoredSettings:
-    """Render the target of a rollback that a person requests. `row` is its deploy, if it has one. Raises ApiError.
+    """Render the target of a user-requested rollback. Raises ApiError.
 
-    It has the source, settings and manual changes of `objects`, apart from what `choose_settings` keeps of today's.
+    The target has the source, settings and manual changes of `objects`, except for the current settings that
+    `choose_settings` keeps. `row` is the target's deploy, if there is one.
     """
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
@@ -93,7 +94,7 @@ async def restore_settings(
     rendered = await stored.describe(settings)
     base = (await stored.describe(earlier)).objects
     if rendered.deferred:
-        # The files may be gone. What the variables have changed then stays, as a manual change.
+        # The files may no longer be stored. The values that came from variables are then kept, as manual changes.
         target = replace(target, apps=dict(base.apps), jobs=dict(base.jobs))
     applied, own = target.apps | target.jobs, base.select(base.specs.keys() - earlier.added_services).specs
     is_unadmitted = stored.is_outdated(earlier) and any(
@@ -102,7 +103,7 @@ async def restore_settings(
     if is_unadmitted or stored.names_new_databases(settings):
         stored.rely_on_inputs(call, earlier, objects.settings_version)
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
-    # A kept worker cannot stay on today's code if the target lacks its parent.
+    # A kept worker cannot keep running the current code if the target lacks the service that it extends.
     skipped = kept.intersection(specs.specs) | (earlier.added_services - settings.added_services)
     objects = await trio.to_thread.run_sync(
         _merge_target, call.state, stack, objects, (target, previous), specs, skipped
@@ -122,7 +123,7 @@ async def restore_settings(
 
 
 async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
-    """Plan the return to exactly the settings of `objects`, which need no render. Raises ApiError."""
+    """Plan to restore exactly the settings of `objects`, which therefore need no rendering. Raises ApiError."""
     state, version = call.state, objects.settings_version
     if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
         return RestoredSettings(objects)
@@ -138,9 +139,10 @@ async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects)
 
 
 async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
-    """Plan the settings for the automatic rollback of a deploy to `objects`. Raises ApiError.
+    """Plan the settings for the automatic rollback of the deploy `failed` to `objects`. Raises ApiError.
 
-    Only what that deploy has changed is reverted. The settings of the deploys that it has superseded stay, unapplied.
+    Only the settings that this deploy changed are reverted. Settings from deploys that it superseded stay saved, but
+    are marked as unapplied.
     """
     stack, version = failed.stack, failed.previous_settings
     if not _has_settings(call.state, stack):
@@ -150,7 +152,7 @@ async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: Stac
         before, after = (load_version(call, stack, each) for each in (version, failed.objects.settings_version))
         if before is None or after is None:
             return RestoredSettings(objects, warnings=[_NOT_STORED])
-        # The variables of a git stack can change without a deploy. Such a later change stays.
+        # A git-deployed stack's variables can change without a deploy. Keep such later changes.
         fields = apply_changes(asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict)
         is_newest = failed.objects.settings_version == find_settings_version(call.state, stack)
         settings = StackSettings(**fields)
@@ -168,9 +170,9 @@ async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: Stac
 def _restore_values(
     call: Call, stack: str, objects: ReplacedObjects, earlier: StackSettings | None
 ) -> dict[str, ComposeContent]:
-    """Return the generated secrets whose newest version has a value that the rollback gives up, with the `earlier` one.
+    """Return the generated secrets that must be reset to their values in the `earlier` settings.
 
-    Apps return to their old versions. Jobs, new services and manual updates take the newest.
+    Apps return to their old secret versions anyway, but jobs, new services and manual updates use the newest version.
     """
     if earlier is None or call.state.feature_level < STORED_SOURCES:
         return {}
@@ -198,13 +200,13 @@ def _plan_version(call: Call, stack: str, settings: StackSettings, version: int)
 
 
 async def list_newer_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
-    """Return the variables whose values today differ from those of the deploy with `objects`. Raises ApiError."""
+    """Return the variables whose values have changed since the deploy of `objects`. Raises ApiError."""
     earlier = await _load_earlier(call, stack, objects)
     return [] if earlier is None else list(list_changed_variables(load_settings(call, stack), earlier))
 
 
 async def _load_earlier(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
-    """Return the settings of the deploy with `objects`; None if they are unknown."""
+    """Return the settings that `objects` were deployed with, or None if they are unknown."""
     if call.state.feature_level < STACK_SETTINGS:
         return None
     if objects.settings_version or objects.rendering is not None:
@@ -213,7 +215,10 @@ async def _load_earlier(call: Call, stack: str, objects: ReplacedObjects) -> Sta
 
 
 async def _recall_first(call: Call, stack: str, applied: StackSettings, objects: ReplacedObjects) -> StackSettings:
-    """Return the settings of a deploy from before the first stored ones: none but the variables of a git stack."""
+    """Reconstruct the settings of a deploy that predates stored settings.
+
+    The only settings that existed then were the variables of a git-deployed stack.
+    """
     variables, files_row = applied.first_git_variables, find_files_secret(call.state, stack)
     if find_git_config(call.state, stack) and files_row is not None and objects.files_version in files_row.versions:
         files = await load_files(call, stack, objects.files_version)
@@ -230,10 +235,10 @@ def _merge_target(
     rendered: Wanted,
     skipped: Collection[str],
 ) -> ReplacedObjects:
-    """Return the rendered services with their manual changes: those in `objects`, or else the running ones.
+    """Return `objects` with the rendered services, plus the manual changes from `objects` or else the live specs.
 
-    `renderings`: of `objects`, and of the running stack. `skipped`: the services whose entries in `objects` do not
-    count, because they are added or removed as they are today.
+    `renderings` holds the rendering of `objects` and that of the running stack. `skipped` names the services whose
+    entries in `objects` are ignored, because they stay added or removed as they currently are.
     """
     assert rendered.settings is not None
     running, services = describe_running(state, stack), rendered.settings.services.items()

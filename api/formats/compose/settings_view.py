@@ -1,4 +1,4 @@
-"""The settings of a stack as the API shows them, each with its source."""
+"""API views of a stack's settings (variables, routes and service fields), each with where it was defined."""
 
 from __future__ import annotations
 
@@ -38,15 +38,15 @@ class StackVariable(Struct, frozen=True, kw_only=True):
     """A variable of a stack or of one of its services.
 
     Attributes:
-        service: null for a stack variable, which fills ``${NAME}`` in the files.
-        value: null if it is secret.
-        source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
-            `database` is the URL of an added database, one of its parts, or a variable of its server. `extends` comes
-            from the service that this one extends.
-        overrides: whether the setting hides a value in the files.
-        unused: whether its service is gone, or the files do not use it.
-        expand, override_database: as it was set.
-        build: whether builds get it as a build secret.
+        service: the service; null for a stack variable, which is substituted for ``${NAME}`` in the files.
+        value: the value; null if it is secret.
+        source: where the value comes from. `secret` is a secret that the git settings refer to. `manual` is a direct
+            change, which the next deploy of the files reverts. `database` is an added database's URL, a part of that
+            URL, or a variable of its server. `extends` is inherited from the service that this one extends.
+        overrides: whether the setting overrides a value in the files.
+        unused: whether its service no longer exists, or the files do not use it.
+        expand, override_database: the options with which the variable was set.
+        build: whether builds receive it as a build secret.
     """
 
     name: str
@@ -62,7 +62,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
 
 
 class StackRoute(Struct, frozen=True, kw_only=True):
-    """A route of a service. `source` and `unused` are as for a variable."""
+    """A route of a service. `source` and `unused` mean the same as in `StackVariable`."""
 
     service: str
     route: HttpRoute
@@ -71,11 +71,11 @@ class StackRoute(Struct, frozen=True, kw_only=True):
 
 
 class StackFieldSetting(Struct, frozen=True):
-    """A saved field of a service.
+    """A service field that is saved as a setting.
 
     Attributes:
-        field: its name for `unset`, such as ``health_check`` or ``volumes./app/uploads``.
-        value: null if the setting removes the value that the files have.
+        field: the field's name as `unset` accepts it, such as ``health_check`` or ``volumes./app/uploads``.
+        value: the saved value; null if the setting removes the value from the files.
     """
 
     field: str
@@ -83,12 +83,13 @@ class StackFieldSetting(Struct, frozen=True):
 
 
 class StackServiceSettings(Struct, frozen=True, kw_only=True):
-    """The other settings of a service.
+    """A service's settings other than its variables and routes.
 
     Attributes:
-        replicas: null if the files decide.
-        resources: those that settings decide.
-        spec: the spec of an added service; null for a service in the files, and for one that `extends` another.
+        replicas: the saved replica count; null if the count comes from the files.
+        resources: the resource limits and reservations that settings override.
+        spec: the spec of a service that a setting added; null for a service in the files, and for one that `extends`
+            another.
         fields: the saved fields other than variables, routes, limits and replicas.
     """
 
@@ -102,11 +103,11 @@ class StackServiceSettings(Struct, frozen=True, kw_only=True):
 
 
 class StackDatabase(Struct, frozen=True, kw_only=True):
-    """An added database.
+    """A database that was added to the stack through its settings.
 
     Attributes:
-        services: those that have its URL as `variable`.
-        password_secret: the secret with its password.
+        services: the services that receive the database's URL in `variable`.
+        password_secret: the name of the secret that holds its password.
     """
 
     name: str
@@ -122,7 +123,7 @@ class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_generated: whether the stack was deployed without a compose file, so that `build` applies.
-        is_build_pending: whether the last deploy of the files had other build settings.
+        is_build_pending: whether the build settings have changed since the last deploy of the files.
     """
 
     name: str
@@ -136,7 +137,7 @@ class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
-    """Raises ApiError."""
+    """Return the API view of a stack's settings. Raises ApiError."""
     (settings, rendering), files = await render_running(call, stack), await load_files(call, stack)
     state, deployed = call.state, rendering.apps
     hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= SHORTEST}

@@ -1,4 +1,7 @@
-"""Joins services that share one network (``network_mode: service:vpn``) to one app, because its containers do. Pure."""
+"""Merges compose services that share a network namespace into one app with sidecars. Pure.
+
+An example is ``network_mode: service:vpn``. In Hivemind, only the containers of one app can share a namespace.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,10 @@ from consensus.model.side_container import SETTINGS, SideContainer
 def join_shared_networks(
     services: Mapping[str, ComposeService], apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, AppSpec]:
-    """Return `apps` of `services`, where each group with one network is one app.
+    """Return `apps` with each group of services that share a network namespace merged into one app.
 
-    Containers start in the order of their dependencies. The last one is the main container, which gives the app its
-    name; the others are its sidecars, and their names are aliases. What cannot be joined is in `notes`.
+    Containers start in dependency order. The last one is the main container and gives the app its name. The others
+    become its sidecars, and their names become aliases. Problems are appended to `notes`.
     """
     owners = _map_owners(services, notes)
     groups: dict[str, list[str]] = {}
@@ -43,7 +46,7 @@ def join_shared_networks(
 
 
 def _map_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
-    """Return the service whose network each other one uses, by their names in the cluster."""
+    """Map each service that joins another's network namespace to the service that owns it, by lower-case name."""
     containers = {service.container_name: name for name, service in services.items() if service.container_name}
     given: dict[str, str] = {}
     for name, service in services.items():
@@ -64,7 +67,7 @@ def _map_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> di
 
 
 def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
-    """Return the app of `members`, the first of which has the network."""
+    """Merge `members` into one app. The first member owns the network namespace."""
     needed = {name: [each.app for each in app.depends_on if each.app in members] for name, app in members.items()}
     owner = next(iter(members))
     for name in members:
@@ -107,6 +110,6 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
 
 
 def _make_sidecar(app: AppSpec, *, checked: bool) -> SideContainer:
-    """Turn an app into a sidecar. `checked`: whether the next container waits until this one is healthy."""
+    """Convert an app into a sidecar. If `checked`, the next container waits until this one is healthy."""
     side = SideContainer(name=app.name, **{name: getattr(app, name) for name in SETTINGS})
     return replace(side, startup_check=app.health_check) if checked else side

@@ -1,4 +1,4 @@
-"""Warnings about volumes that projects would share under docker compose, because they give them the same `name:`."""
+"""Warns about volumes with the same `name:`, which docker compose projects share but stacks do not."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from consensus.store.state import State
 
 
 def note_namesakes(state: State, stack: str, wanted: Wanted, may_read: Callable[[str], bool]) -> Iterator[Note]:
-    """Yield a note for each volume that `stack` begins to use, and that another stack has under the same name.
+    """Yield a warning for each volume that `stack` starts to use if another stack has one of the same name.
 
-    Only stacks whose volumes the caller `may_read` count. Previews are meant to have volumes of their own.
+    Only stacks whose volumes the caller `may_read` are considered. Previews are skipped, since they are meant to have
+    separate volumes.
     """
     own = {key: each.labels.get(COMPOSE_NAME_LABEL, "") for key, each in wanted.volumes.items() if each.type == "local"}
     for key, name in () if stack in state.previews else sorted((own | {key: key for key in wanted.external}).items()):

@@ -1,4 +1,4 @@
-"""Writes the spec of an app or job as a service of a compose file. Pure."""
+"""Exports the spec of an app or job as a compose service. Pure."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ _TRANSLATED = (
 
 
 def write_spec(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any], list[str]]:
-    """Return the service without its limits, replicas and routes, and the fields that compose cannot express."""
+    """Return a spec as a compose service, and the names of the fields that compose cannot express.
+
+    The service omits resource limits, replicas and routes.
+    """
     given = msgspec.to_builtins(spec)
     entrypoint, command = command_line(spec.task_spec if isinstance(spec, JobSpec) else spec)
     ports = spec.ports if isinstance(spec, AppSpec) else ()
@@ -67,7 +70,10 @@ def write_spec(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any],
 
 
 def write_extension(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any], list[str]]:
-    """Write a running worker or cron job in full, because compose's `extends` cannot name an earlier document."""
+    """Export a worker or cron job that extends the service `parent` as a complete compose service.
+
+    It is written in full because compose's `extends` cannot refer to an earlier YAML document.
+    """
     labels = {key: text for key, text in spec.labels.items() if key not in OWNER_LABELS}
     files = [each for each in spec.secrets if not each.env]
     service, lost = write_spec(replace(unpin(spec), labels=labels, secrets=files, depends_on=[]))
@@ -80,7 +86,7 @@ def write_extension(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any
         for each in spec.depends_on
     }
     if spec.image.partition("@")[0].partition(":")[0] == f"{spec.namespace}-{parent}":
-        # Docker Compose names the parent's build after the project, whatever that is called there.
+        # Docker Compose names the parent's built image after the project, whose name may differ from the stack's.
         service |= {"image": f"{PROJECT_NAME}-{parent}", "pull_policy": "never"}
     if spec.networks == [f"{spec.namespace}_default"]:
         lost.remove("networks")
@@ -88,7 +94,7 @@ def write_extension(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any
 
 
 def _write_check(check: HealthCheck | None) -> dict[str, Any] | None:
-    """Compose has only checks that run a command."""
+    """Return a compose `healthcheck`, or None if there is no check or it does not run a command."""
     if check is None or not (check.disable or check.command):
         return None
     if check.disable:

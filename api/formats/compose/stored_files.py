@@ -1,4 +1,7 @@
-"""The files that a stack was deployed from. They are a secret of its namespace, since they may have passwords."""
+"""Stores and loads the compose files that a stack was deployed from.
+
+The files may contain passwords, so they are stored as a secret in the stack's namespace.
+"""
 
 from __future__ import annotations
 
@@ -32,24 +35,26 @@ from consensus.queries.stack_property import EXTERNAL_LABEL, list_created, name_
 from consensus.rights.access import Access, Need
 
 NAME = LABEL
-"""Of the secret."""
+"""The name of the secret that holds the files."""
 _NOUNS = {"volumes": "volume", "secrets": "secret", "config_files": "config file"}
 
 
 class StoredFiles(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Files with references to decrypted values. Both share a version of the secret, so they roll back together.
+    """Compose files stored together with the decrypted values that they refer to.
+
+    Both are in the same version of the secret, so they roll back together.
 
     Attributes:
-        decrypted: the values, by the names of their variables. No response may have them.
+        decrypted: the values, keyed by variable name. They must never appear in an API response.
     """
 
     decrypted: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles | None:
-    """Return the files of the last deploy, or an earlier `version` of them; None if it came without them.
+    """Return the files of the last deploy, or an earlier `version`, or None if no files were stored.
 
-    Raises Unavailable if this node cannot open them.
+    Raises Unavailable if this node cannot decrypt them.
     """
     files = await _load_stored(call, stack, version)
     if files is None:
@@ -59,9 +64,10 @@ async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles |
 
 
 def _hide_value(call: Call, stack: str, name: str, text: str) -> str:
-    """Return the reference for a variable whose value the services have got as a secret, or else the value.
+    """Return a reference in place of `text` if the services received this variable as a secret.
 
-    Runs of version 0.7.0 have stored such values with the files, and the stack's variables may no longer have them.
+    Pipeline runs of version 0.7.0 stored such values with the files, and the stack's variables may no longer include
+    them.
     """
     for reference in name_references([(name, text)]):
         if (row := find_secret(call.state, stack, mount_variable(reference).name)) is not None:
@@ -96,7 +102,10 @@ async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | N
 
 
 class Storage(msgspec.Struct, frozen=True):
-    """The operations that store a stack's files, by their titles. `has_files`: whether it then has these files."""
+    """The planned operations that store a stack's files, keyed by title.
+
+    `has_files` says whether the files will be stored once the operations have run.
+    """
 
     operations: Mapping[str, Operation]
     warnings: list[str]
@@ -111,9 +120,10 @@ async def plan_storage(
     external: Collection[str] = (),
     rights: AuthorRights | None = None,
 ) -> Storage:
-    """Plan to store `files`, or to forget those of an earlier deploy.
+    """Plan to store `files`, or to delete the files of an earlier deploy if `files` is None.
 
-    `external`: what the files declare external, as by `name_entry`. `rights`: see `RecordWrite`.
+    `external` lists the objects that the files declare external, in the format of `name_entry`. For `rights`, see
+    `RecordWrite`.
     """
     declared = {
         entry: f"{noun} {short(key)}"
@@ -124,7 +134,7 @@ async def plan_storage(
     given_up = " ".join(declared)
     before, path = find_files_secret(call.state, stack), f"/security/secrets/{NAME}?namespace={stack}"
     if files is not None and call.state.feature_level < PROJECT_MOUNTS:
-        # Older nodes could not read them.
+        # Older nodes cannot decode file permissions or empty directories.
         plain = {name: replace(file, access=None) for name, file in files.files.items() if not name.endswith("/")}
         files = replace(files, files=plain)
     data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
@@ -154,7 +164,7 @@ async def plan_storage(
 
 
 async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
-    """Return the operations that bring this version of the files back, by their titles; none if it is gone."""
+    """Return the operations that restore this version of the files, keyed by title; {} if it no longer exists."""
     row = find_files_secret(call.state, stack)
     if row is None or version not in row.versions:
         return {}
@@ -164,7 +174,7 @@ async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[st
 
 
 def is_generated(value: bytes) -> bool:
-    """Return whether a value of the secret has the compose file that was generated for a build. This blocks."""
+    """Return whether the stored files in `value` are a compose file that was generated for a build. Blocks."""
     return _unpack(value).file.startswith(MARKER)
 
 

@@ -1,4 +1,4 @@
-"""Renders the source that a stack has stored, for a change of settings or a rollback."""
+"""Applies settings to a stack's stored source (the specs from its files), for a settings change or rollback."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
 
 
 class StoredStack:
-    """A stored source with its files, which are read only when needed, and once for each set of variables.
+    """A stack's stored source and its compose files, which are parsed lazily and cached per set of variables.
 
-    `files_version` is 0 for the newest. All methods raise ApiError.
+    `files_version` is 0 for the newest files. All methods may raise ApiError.
     """
 
     def __init__(self, call: Call, stack: str, source: StoredSource, files_version: int = 0) -> None:
@@ -44,9 +44,10 @@ class StoredStack:
         self._readings: dict[object, Reading] = {}
 
     async def render(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
-        """Render the source with `settings`. `has_contents`: whether to include the files' secrets and config files.
+        """Render the source with `settings`.
 
-        Raises InvalidRequest if the files are invalid with these variables.
+        If `has_contents`, include the secrets and config files that the files define. Raises InvalidRequest if the
+        files are invalid with these variables.
         """
         readings = await self.read_twice(settings) if has_contents or self.is_outdated(settings) else None
         values = name_references([*settings.secret_variables, *self._others])
@@ -54,7 +55,7 @@ class StoredStack:
         return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
 
     async def describe(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
-        """Render as `render` does, but leave the variables unapplied if they make the files invalid."""
+        """Like `render`, but leave the variables unapplied if they would make the files invalid."""
         try:
             return await self.render(settings, has_contents=has_contents)
         except InvalidRequest:
@@ -62,10 +63,10 @@ class StoredStack:
             return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
 
     def rely_on_inputs(self, call: Call, settings: StackSettings, version: int = 0) -> None:
-        """Limit a request that deploys variables for the first time to the permissions of the inputs' authors.
+        """Limit a request that first deploys changed variables to the permissions of whoever wrote its inputs.
 
-        A git stack's variables can change without a deploy, so nothing has admitted what the files make of them.
-        `version`: of `settings`.
+        A git-deployed stack's variables can change without a deploy, so the specs that result from them have not passed
+        admission yet. `version` is the version of `settings`.
         """
         stack = self._stack
         for name, number in ((STACK_LABEL, self._files_version), (SETTINGS_SECRET, version)):
@@ -75,25 +76,31 @@ class StoredStack:
             rely_on(call, row, stack)
 
     def is_outdated(self, settings: StackSettings) -> bool:
-        """Return whether the variables of `settings` may give other specs than those of the source."""
+        """Return whether the variables in `settings` may produce different specs than the stored source."""
         secret = dict(reversed(settings.secret_variables))
         is_rotated = any(secret.get(name, value) != value for name, value in self.source.revealed.items())
         return is_rotated or self.source.variables != settings.file_variables
 
     def names_new_databases(self, settings: StackSettings) -> bool:
-        """Return whether a render has filled database variables into the files that their deploy did not have."""
+        """Return whether the loaded files use database variables that are new or changed since their deploy."""
         new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
         return self._files is not None and bool(select_named(self._files, new))
 
     async def read_twice(self, settings: StackSettings) -> Readings | None:
-        """Read the files with the source's variables and with those of `settings`; None if the node cannot."""
+        """Parse the files with their original variables and with those in `settings`, and compare the results.
+
+        Returns None if this node cannot parse the files.
+        """
         if (original := await self.read_original(settings)) is None:
             return None
         present = await self._read(settings.file_variables, settings.secret_variables)
         return compare_readings(original, present)
 
     async def read_original(self, settings: StackSettings) -> Reading | None:
-        """Read the files as their deploy did; None if the node cannot. `settings` have the secret values."""
+        """Parse the files with the variables that their deploy used, or return None if this node cannot.
+
+        `settings` supplies the secret values.
+        """
         variables, revealed = self.source.variables, self.source.revealed
         if not await self._load_files():
             return None
@@ -105,7 +112,8 @@ class StoredStack:
         try:
             return await self._read(variables, [*revealed.items(), *secret])
         except InvalidRequest:
-            # Clients read more files than they send. The caller says that variables wait for the next deploy.
+            # Clients may read files that they do not send. The caller warns that the variables take effect at the next
+            # deploy.
             return None
 
     async def _load_files(self) -> bool:
@@ -114,7 +122,7 @@ class StoredStack:
         if self._files is None and self.source.has_files and row is not None and version in (0, *row.versions):
             self._files = await load_files(call, stack, version)
             if self._files is not None and self.source.commit:
-                # Runs of version 0.7.0 have stored the stack variables with the files.
+                # Pipeline runs of version 0.7.0 stored the stack variables with the files.
                 own = {key: text for key, text in self._files.environment.items() if key not in self.source.variables}
                 self._files = replace(self._files, environment=own)
             decrypted, _ = await separate_decrypted(call, stack, {}, self._files, [])
@@ -127,7 +135,7 @@ class StoredStack:
             assert self._files is not None
             known = [*secret_variables, *self._others]
             reading = await read_files(self._call, self._stack, self._files, variables, known)
-            # As a deploy does, so that the source agrees with the reading.
+            # Replace decrypted values as a deploy does, so that the result matches the stored source.
             values = name_references(known) if may_search(self._call, self._stack) else {}
             decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
             objects, _ = await trio.to_thread.run_sync(replace_values, reading.objects, decrypted)

@@ -1,6 +1,7 @@
-"""The secret variables that a stack keeps for its files, which hold only references to them.
+"""Stores a stack's secret variables, so that its compose files need contain only references to them.
 
-They are a secret of its namespace, in the form of ``.env``. So the files can be exported, edited and put into git.
+The variables are kept in ``.env`` format, in a secret in the stack's namespace. The files can therefore be exported,
+edited and committed to git.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "$": "\\$", "\n": "\\n", "\r
 
 
 def load_variables(call: Call, stack: str) -> dict[str, str]:
-    """Raises Conflict if the secret has something else, and Unavailable."""
+    """Return the stack's stored secret variables.
+
+    Raises Conflict if the secret is not in ``.env`` format, and Unavailable if it cannot be decrypted.
+    """
     try:
         return parse_env_variables((open_secret(call, stack, VARIABLES_SECRET) or b"").decode("utf-8-sig"))
     except (ComposeError, TooLarge, UnicodeDecodeError):
@@ -34,20 +38,21 @@ def load_variables(call: Call, stack: str) -> dict[str, str]:
 
 
 def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
-    """Return the names and values of a stack's secret variables; nothing for other namespaces. Raises ApiError."""
+    """Return a stack's secret variables as (name, value) pairs; [] if the namespace is no stack. Raises ApiError."""
     present, earlier = _list_of_settings(call, namespace)
     return [*present, *earlier, *load_variables(call, namespace).items()]
 
 
 def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
-    """Return the secret variables that the stack's settings do not have now. Raises ApiError."""
+    """Return the stack's secret variables, apart from the current values in its settings. Raises ApiError."""
     return [*_list_of_settings(call, namespace)[1], *load_variables(call, namespace).items()]
 
 
 def _list_of_settings(call: Call, stack: str) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
-    """Return the secret variables of the settings, and the earlier values of the secrets that they name.
+    """Return the current secret variables of the settings, and the earlier values of the secrets they refer to.
 
-    A run may have read an earlier value just before a change, and the history of a release has it.
+    Earlier values matter because a pipeline run may have read one just before a change, and a release's history still
+    contains it.
     """
     state, open_secret, home = call.state, call.deps.secret_values.open, find_settings_home(call.state, stack)
     with translate_unavailable():
@@ -60,7 +65,7 @@ def _list_of_settings(call: Call, stack: str) -> tuple[list[tuple[str, str]], li
 
 
 def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
-    """Return the operation that stores `variables`, by its title; none if they are stored."""
+    """Return the operation that stores `variables`, keyed by title, or {} if they are already stored."""
     if variables == load_variables(call, stack):
         return {}
     return plan_secret(
@@ -69,7 +74,7 @@ def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict
 
 
 def write_variables(variables: Mapping[str, str]) -> str:
-    """Return the text of a ``.env`` that has exactly these values."""
+    """Serialise `variables` in ``.env`` format, quoted so that the values parse back exactly."""
 
     def quote(value: str) -> str:
         if re.fullmatch(r"[\w@%+=:,./-]*", value, re.ASCII):
@@ -80,12 +85,12 @@ def write_variables(variables: Mapping[str, str]) -> str:
 
 
 def quote_variable(value: str) -> str:
-    """Return a value of ``.env`` in double quotes."""
+    """Escape and double-quote a value for a ``.env`` file."""
     return f'"{value.translate(_ESCAPES)}"'
 
 
 def open_secret(call: Call, stack: str, name: str) -> bytes | None:
-    """Return the value of a secret of the stack; None if there is none. Raises Unavailable."""
+    """Return the decrypted value of a stack's secret, or None if it does not exist. Raises Unavailable."""
     row = find_secret(call.state, stack, name)
     try:
         return None if row is None else call.deps.secret_values.open(call.state, row.name, row.version)
@@ -94,7 +99,7 @@ def open_secret(call: Call, stack: str, name: str) -> bytes | None:
 
 
 def plan_secret(call: Call, stack: str, name: str, value: bytes, description: str) -> dict[str, Operation]:
-    """Return the operation that gives a secret of the stack its value, by its title; none if it has it."""
+    """Return the operation that sets a stack's secret to `value`, keyed by title, or {} if it is unchanged."""
     row = find_secret(call.state, stack, name)
     content = {"value": base64.b64encode(value).decode(), "encoding": "base64"}
     if row is None:

@@ -1,7 +1,8 @@
-"""Tells apart the projects that share a stack by accident, as those in `shop/docker` and `wiki/docker` do. Pure.
+"""Keeps apart different compose projects that are accidentally deployed to the same stack. Pure.
 
-A project that has none of the stack's services gets a number, as a label of its apps and jobs. So its next deploy, too,
-leaves the other project's services alone. The first project has no such label.
+For example, the projects in `shop/docker` and `wiki/docker` are both named after their folder. A project that has none
+of the stack's services gets a number, which is stored as a label on its apps and jobs. Its later deploys then also
+leave the other project's services alone. The first project has no such label.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ _KINDS = ("app", "job")
 
 
 def spare_strangers(state: State, stack: str, wanted: Wanted, *, is_asked: bool) -> tuple[Wanted, list[str]]:
-    """Return `wanted` with its project's label, and if `is_asked`, the services of other projects, which it spares."""
+    """Add the project's label to `wanted`, and exempt other projects' services from pruning if `is_asked`.
+
+    Returns the updated objects and the names of the exempted services.
+    """
     rows = [row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack)]
     numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
     known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
-    # Added services belong to no project, and may be older than the first one.
+    # Services added through settings belong to no project, and may predate the first one.
     services = {} if wanted.settings is None else wanted.settings.services
     numbers = {name: number for name, number in numbers.items() if name not in services or services[name].spec is None}
     own = {number for name, number in numbers.items() if name in known}

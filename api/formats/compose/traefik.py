@@ -1,10 +1,10 @@
-"""Reads the labels of Traefik on services of compose files as routes. Pure.
+"""Translates the Traefik labels on compose services into Hivemind routes. Pure.
 
-What would leave a service open to more clients than Traefik lets in gets no route. Other settings that have no
-counterpart are ignored. Notes name both.
+A router gets no route if the route would expose the service to more clients than Traefik admits. Other settings without
+an equivalent are ignored. Both cases produce a warning.
 
-Sources: Traefik 3, "Docker & Swarm routing configuration", "Rules & Priority" and "HTTP Middlewares". Names of options
-are not case-sensitive.
+Sources: Traefik 3, "Docker & Swarm routing configuration", "Rules & Priority" and "HTTP Middlewares". Option names are
+case-insensitive.
 """
 
 from __future__ import annotations
@@ -50,17 +50,16 @@ _SERVICE_OPTION = re.compile(r"middlewares|loadbalancer\.(server\.(port|scheme)|
 ONLY_REDIRECTS = "no route: its requests are only redirected to HTTPS"
 _SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
 _OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login", "hsts", "headers", "cors", "rate_limit")
-"""The settings that a route with a redirect may have."""
+"""The route fields that a redirect route may have."""
 
 
 class Labelled(Struct, kw_only=True):
-    """What the labels of one service ask for.
+    """The routes, secrets and warnings that result from one service's Traefik labels.
 
     Attributes:
-        routers: the place of the router whose settings a route has, by the route's key.
-        details: by a router's place and the key of its route, the routes for paths below it that a middleware treats
-            differently.
-        secrets: the lines of ``htpasswd`` by the name of the secret.
+        routers: for each route key, the location in the file of the router that supplied the route's settings.
+        details: extra routes for subpaths that a middleware treats differently, keyed by (router location, route key).
+        secrets: the ``htpasswd`` lines for basic auth, keyed by secret name.
     """
 
     routes: dict[tuple[str, str, bool], HttpRoute] = field(default_factory=dict)
@@ -72,14 +71,17 @@ class Labelled(Struct, kw_only=True):
 
 
 class Backends(Struct, frozen=True):
-    """A service of the compose file: its name, the services of Traefik in its labels, and its TCP ports."""
+    """A compose service's name, the Traefik services that its labels define, and its TCP ports."""
 
     name: str
     services: Mapping[str, Options]
     ports: tuple[int, ...]
 
     def choose(self, router: Options) -> Options:
-        """Return the options of the service that the router names, or else of the only one. Raises NotCarried."""
+        """Return the options of the Traefik service that `router` names, or else of the only one.
+
+        Raises NotCarried if that service is ambiguous or defined elsewhere.
+        """
         name = router.get("service", "").removesuffix("@docker")
         if "@" in name:
             raise NotCarried(f"service {name!r} is one of Traefik itself, or of another provider")
@@ -89,7 +91,7 @@ class Backends(Struct, frozen=True):
             return next(iter(self.services.values()), {})
         if name in self.services:
             return self.services[name]
-        # Without labels for it, the service is called SERVICE-PROJECT.
+        # If no label defines a service, Traefik names it SERVICE-PROJECT.
         if not self.services and name.replace("_", "-").startswith(re.sub("[_.]", "-", f"{self.name}-")):
             return {}
         raise NotCarried(f"service {name!r} is not in the labels of {self.name}")
@@ -98,9 +100,9 @@ class Backends(Struct, frozen=True):
 def translate_labels(
     service: str, labels: Mapping[str, str], ports: Iterable[int], declared: Declared, static: Static, *, is_proxy: bool
 ) -> Labelled:
-    """Return the routes of `service`, whose containers have the TCP `ports`.
+    """Translate the Traefik labels of `service`, whose containers expose the TCP `ports`, into routes.
 
-    Traefik itself (`is_proxy`) has only claims.
+    Traefik's own service (`is_proxy`) gets no routes. Only the requests that its routers may match are recorded.
     """
     result, place = Labelled(), f"services.{service}.labels"
     routers, middlewares = read_named(labels, "http.routers"), declared.middlewares
@@ -116,7 +118,7 @@ def translate_labels(
                 result.claims += _list_tcp_claims(options, static, where)
     services = read_named(labels, "http.services")
     backends = Backends(service, services, tuple(ports))
-    # Of routers with the same requests, the first one gets the route.
+    # If several routers match the same requests, the first in this order gets the route.
     for name in sorted(routers, key=lambda name: (-_priority(routers[name]), name)):
         options, where = routers[name], f"{place}.traefik.http.routers.{name}"
         before, is_routed = (dict(result.routes), dict(result.routers)), False
@@ -131,7 +133,8 @@ def translate_labels(
             names.append(backends.choose(options).get("middlewares", ""))
         spend(size=sum(map(len, names)), values=len(names))
         options = {**options, "middlewares": ",".join(names)}
-        # Of a Traefik outside of the file, the default entry points may have no TLS. A service's only router needs it.
+        # If Traefik is not in the file, its default entry points may lack TLS. A service's only router is assumed to
+        # need TLS.
         is_known = static.entry_points is not None or "entrypoints" in options or _has_tls(options)
         try:
             check_labels(labels)
@@ -156,7 +159,7 @@ def translate_labels(
 
 
 def list_foreign_routers(proxy: str, labelled: Labelled) -> Iterator[Note]:
-    """Yield a note for each router in the labels of Traefik itself that leads to the service of another container."""
+    """Yield a warning for each router in Traefik's own labels that targets another container's service."""
     for where, service in {claim.where: claim.service for claim in labelled.claims}.items():
         if service and service != proxy and "@" not in service:
             yield _note_no_route(where, NotCarried(f"service {service!r} is not in the labels of {proxy}"))
@@ -227,9 +230,9 @@ def _choose_entry_points(options: Options, static: Static) -> dict[str, EntryPoi
 def _choose_tls(
     options: Options, entry_points: Iterable[EntryPoint], middlewares: Middlewares, *, is_known: bool
 ) -> str | None:
-    """Return the `tls` of the router's routes; None if all its requests are redirected to HTTPS.
+    """Return the `tls` mode for the router's routes, or None if it only redirects to HTTPS.
 
-    `is_known`: whether `has_tls` of the entry points counts.
+    `is_known` says whether the entry points' `has_tls` can be trusted.
     """
     names = options.get("entrypoints", "")
     if _has_tls(options) or (is_known and any(each.has_tls for each in entry_points)):
@@ -260,7 +263,7 @@ def _make_claim(
     *,
     is_routed: bool,
 ) -> Claim:
-    """Return the router's claim to all domains and paths."""
+    """Build a `Claim` with the router's priority and access controls, initially covering all domains and paths."""
     chain = {name.removesuffix("@docker"): each for name, each in expand_chain(options["middlewares"], middlewares)}
     guards = {name for name, each in chain.items() if may_protect(each)}
     edits = frozenset(name for name in guards if only_edits(chain[name]))
@@ -283,9 +286,9 @@ def _make_claim(
 
 
 def _list_claims(claim: Claim, rule: str, static: Static) -> list[Claim]:
-    """Return the parts of `claim` that the router may get; more than these if its rule is not understood."""
+    """Narrow `claim` to the domains and paths that `rule` matches, overestimating if the rule is unsupported."""
     if not rule:
-        # Traefik's own default is the name of the container, which is no public domain.
+        # Traefik's built-in default rule matches the container name, which is not a public domain.
         return [replace(claim, priority=ALWAYS)] if static.has_default_rule else []
     return [
         replace(claim, domain=domain and ascii_domain(domain), path=path or "/", is_exact=is_exact)
@@ -294,7 +297,10 @@ def _list_claims(claim: Claim, rule: str, static: Static) -> list[Claim]:
 
 
 def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim]:
-    """Return a TCP router without TLS gets the plain connections of its entry points before any HTTP router."""
+    """Return the claim of a TCP router without TLS.
+
+    Such a router receives the plaintext connections on its entry points before any HTTP router does.
+    """
     try:
         lanes = frozenset((name, False) for name in _choose_entry_points(options, static))
     except NotCarried:
@@ -303,7 +309,7 @@ def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim
 
 
 def _add(result: Labelled, route: HttpRoute, where: str) -> None:
-    """Add the route of a router. A router for HTTP and one for HTTPS make one route."""
+    """Add a router's route to `result`. An HTTP router and an HTTPS router for the same path merge into one route."""
     get_allowance().spend_tree(route)
     problem = next(route.problems(), None)
     if problem is not None:
@@ -335,7 +341,7 @@ def _list_details(
     where: str,
     result: Labelled,
 ) -> Iterator[HttpRoute]:
-    """Yield routes for the paths within `path`, that of the rule, which are stripped or redirected on their own."""
+    """Yield extra routes for subpaths of the rule's `path` that a middleware strips or redirects separately."""
     prefixes = [] if route.exact else list(dict.fromkeys(each for prefixes in strip for each in prefixes))
     spend(values=len(prefixes) ** 2)
     details = [
@@ -359,7 +365,7 @@ def _list_details(
 def _apply_strip(
     route: HttpRoute, path: str, strip: Iterable[Sequence[str]], where: str, result: Labelled
 ) -> HttpRoute:
-    """Return the route of `path` with what the middlewares strip: each the first of its prefixes that matches."""
+    """Apply StripPrefix middlewares to the route for `path`. Each strips the first of its prefixes that matches."""
     stripped = ""
     for prefixes in strip:
         rest = f"{path.rstrip('/')}/".removeprefix(stripped)
@@ -379,7 +385,7 @@ def _choose_port(service: Options, ports: Iterable[int]) -> int | None:
 
 
 def _translate_balancing(given: Options, warnings: list[str]) -> dict[str, Any]:
-    """Return the fields for the options of a service of Traefik. Raises NotCarried."""
+    """Translate a Traefik service's load balancer options into route fields. Raises NotCarried."""
     for name, value in given.items():
         if name == "loadbalancer.server.url" or not name.startswith(("loadbalancer.", "middlewares")):
             raise NotCarried(f"`{name}` of its service is not supported")

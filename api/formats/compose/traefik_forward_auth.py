@@ -1,4 +1,4 @@
-"""Reads Traefik's middleware `forwardAuth`. Pure.
+"""Translates Traefik's `forwardAuth` middleware into a route's forward authentication settings. Pure.
 
 Source: Traefik 3, "ForwardAuth" of the HTTP middlewares.
 """
@@ -19,11 +19,15 @@ _READ = frozenset((
 _WITHOUT_EFFECT = frozenset((
     "trustforwardheader", "headerfield", "maxbodysize", "maxresponsebodysize", "tls.insecureskipverify", "tls.ca",
 ))  # fmt: skip
-"""The server always gets the proxy's own X-Forwarded headers, and is found by the cluster's state, not by DNS."""
+"""Options that can safely be ignored.
+
+The auth server always receives the proxy's own X-Forwarded headers, and is located through the cluster state rather
+than DNS.
+"""
 
 
 def translate_forward_auth(name: str, middleware: Options) -> ForwardAuth:
-    """Return the settings in the options of the middleware `name`. Raises NotCarried."""
+    """Translate the options of the middleware `name`. Raises NotCarried if a route cannot express them."""
     options = {option.removeprefix("forwardauth."): value.strip() for option, value in middleware.items()}
 
     def read_flag(option: str) -> bool:

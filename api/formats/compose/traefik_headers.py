@@ -1,4 +1,4 @@
-"""Reads Traefik's middleware `headers` as response headers and CORS settings. Pure.
+"""Translates Traefik's `headers` middleware into a route's response headers and CORS settings. Pure.
 
 Source: Traefik 3, "Headers" of the HTTP middlewares.
 """
@@ -43,7 +43,7 @@ def is_response_option(option: str) -> bool:
 
 
 def list_response_headers(options: Options) -> Iterator[tuple[str, str, str]]:
-    """Yield the option, name and value of each response header. Of those with the same name, the first one counts."""
+    """Yield (option, header name, value) for each response header. For duplicate names, the first one wins."""
     for option, value in options.items():
         if option.startswith(_RESPONSE_HEADER):
             yield option, option.removeprefix(_RESPONSE_HEADER).title(), value
@@ -56,7 +56,7 @@ def list_response_headers(options: Options) -> Iterator[tuple[str, str, str]]:
 
 
 def translate_cors(options: Options, *, is_behind_login: bool) -> Cors:
-    """Return the settings in the `CORS_OPTIONS` of a middleware. Raises ValueError."""
+    """Translate a middleware's `CORS_OPTIONS` into CORS settings. Raises ValueError if they are invalid."""
     origins, methods, headers, expose_headers = (tuple(split_list(options.get(option, ""))) for option in _CORS_LISTS)
     cors = Cors(
         origins=origins,

@@ -1,7 +1,7 @@
-"""Groups the labels of Traefik by router, service and middleware, as Traefik does. Pure.
+"""Parses Traefik labels and groups them by router, service and middleware, as Traefik does. Pure.
 
-Traefik drops a router or middleware that two containers define differently, and all labels of a container if it cannot
-read one of them.
+Traefik drops a router or middleware that two containers define differently, and drops all of a container's labels if it
+cannot parse one of them.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from api.formats.compose.traefik_static import TRUE, Static
 
 Options = Mapping[str, str]
 Middlewares = Mapping[str, Options]
-"""The options of each middleware by its name, such as ``basicauth.users``."""
+"""The options of each middleware, such as ``basicauth.users``, keyed by middleware name."""
 _KNOWN = re.compile(r"traefik\.http\.(routers|services|middlewares|serverstransports)\.[^.]+\..+", re.IGNORECASE)
 
 
 class Declared(Struct, frozen=True):
-    """What the labels of all services declare together. Any router may name any of the `middlewares`.
+    """The definitions in all services' Traefik labels combined. Any router may use any of the `middlewares`.
 
-    `has_route_rules`: whether the cluster's routes can have headers, CORS, rate limits and patterns.
+    `has_route_rules` says whether the cluster supports headers, CORS, rate limits and patterns on routes.
     """
 
     middlewares: Middlewares
@@ -40,25 +40,25 @@ def split_list(value: str) -> list[str]:
 
 
 def unescape_dollars(value: str) -> str:
-    """`docker compose config` writes a dollar sign as two."""
+    """Replace ``$$`` with ``$``, undoing the escaping by `docker compose config`."""
     return value.replace("$$", "$")
 
 
 def is_enabled(labels: Mapping[str, str], static: Static) -> bool:
-    """Return whether Traefik reads these labels of a service."""
+    """Return whether Traefik is enabled for the service that has these labels."""
     given = [is_true(value) for label, value in labels.items() if label.lower() == "traefik.enable"]
     return all(given) if given else static.exposes_by_default
 
 
 def check_labels(labels: Mapping[str, str]) -> None:
-    """Raise NotCarried for a misspelled label, which may have been meant to protect the service."""
+    """Raise NotCarried if a label is misspelled, since it may have been meant to protect the service."""
     for label in labels:
         if label.lower().startswith("traefik.http.") and not _KNOWN.fullmatch(label):
             raise NotCarried(f"the label `{label}` is unknown")
 
 
 def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]:
-    """Return the options of a `kind` such as ``http.routers``, by name. Names that differ only in case are the same."""
+    """Group the labels of a `kind`, such as ``http.routers``, into options by name. Names are case-insensitive."""
     prefix = f"traefik.{kind}."
     names: dict[str, str] = {}
     found: dict[str, dict[str, str]] = {}
@@ -70,7 +70,7 @@ def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]
 
 
 def read_declared(services: Iterable[Mapping[str, str]], static: Static, *, has_route_rules: bool) -> Declared:
-    """Read what the labels of all services declare. `services`: the labels of each one."""
+    """Collect the middlewares and conflicting routers of all services. `services` holds each service's labels."""
     middlewares: dict[str, Options] = {}
     routers: dict[str, Options] = {}
     conflicting = set()
@@ -80,7 +80,7 @@ def read_declared(services: Iterable[Mapping[str, str]], static: Static, *, has_
                 middlewares[name] = {}
         for name, options in read_named(labels, "http.routers").items():
             known = routers.setdefault(name, options)
-            # A router that names no service has that of its own container.
+            # A router that names no service targets its own container, so the two definitions differ.
             if known is not options and (known != options or "service" not in options):
                 conflicting.add(name)
     return Declared(middlewares, frozenset(conflicting), has_route_rules)

@@ -1,8 +1,9 @@
-"""Reads the middlewares of a Traefik router as settings of routes. Pure.
+"""Translates the middlewares of a Traefik router into route settings. Pure.
 
-Traefik applies middlewares in the order in which the router names them. A route has a fixed order: allow list, rate
-limit, login, redirects, stripped prefix, rewrites, request headers. An option that routes do not support, or not at its
-position, withholds the route if it may protect the service. Any other is ignored with a warning.
+Traefik applies middlewares in the order in which the router lists them. A Hivemind route has a fixed order: allow list,
+rate limit, login, redirects, prefix stripping, rewrites, request headers. If routes do not support an option, or not at
+that position, and the option may protect the service, then the router gets no route. Other unsupported options are
+ignored with a warning.
 """
 
 from __future__ import annotations
@@ -41,19 +42,22 @@ from consensus.model.route_login import RouteLogin
 from consensus.model.route_patterns import PathRewrite, PatternRedirect
 
 _KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
-"""Replacements of redirects that only add a slash or HTTPS, and so hide nothing."""
+"""Matches redirect replacements that only add a slash or HTTPS, and so restrict no access."""
 _HARMLESS = frozenset((
     "buffering", "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
     "ratelimit", "redirectscheme", "retry", "stripprefix", "stripprefixregex",
 ))  # fmt: skip
-"""Middlewares that let no client in or out."""
+"""Middleware types that do no access control."""
 _HARMLESS_OPTIONS = frozenset(("basicauth.realm", "ipallowlist.rejectstatuscode"))
 _REWRITING = ("addprefix", "replacepath", "replacepathregex")
 _PLAIN_HEADERS = frozenset((
     "connection", "front-end-https", "upgrade", "x-forwarded-port", "x-forwarded-prefix", "x-forwarded-proto",
     "x-forwarded-protocol", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme", "x-script-name", "x-url-scheme",
 ))  # fmt: skip
-"""Request headers that only describe the connection. Overwriting any other may keep clients from forging a login."""
+"""Request headers that only describe the connection.
+
+A middleware that overwrites any other header may be there to stop clients from forging a login.
+"""
 _READ_TOGETHER = frozenset((
     "addprefix.prefix", "replacepath.path", "replacepathregex.regex", "replacepathregex.replacement",
     "redirectregex.regex", "redirectregex.replacement", "redirectregex.permanent",
@@ -66,7 +70,7 @@ _WITHOUT_EFFECT = frozenset((
 
 
 def expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[tuple[str, Options]]:
-    """Yield the name and options of each middleware, with chains replaced by their parts. Unknown ones have none."""
+    """Yield each middleware's name and options, expanding chains. Unknown middlewares have empty options."""
     spend(size=len(names), values=1 + names.count(","))
     for name in split_list(names):
         options = middlewares.get(name.removesuffix("@docker"), {})
@@ -77,7 +81,7 @@ def expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterat
 
 
 def may_protect(middleware: Options) -> bool:
-    """Return whether a service may be more open without this middleware."""
+    """Return whether dropping this middleware could weaken the service's access control."""
     if len(_list_kinds(middleware)) != 1:
         return True
     if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known(middleware):
@@ -91,13 +95,13 @@ def may_protect(middleware: Options) -> bool:
 
 
 def only_edits(middleware: Options) -> bool:
-    """Return whether the middleware refuses no request, and at most changes what the service gets."""
+    """Return whether the middleware only modifies requests, and never rejects one."""
     kinds = _list_kinds(middleware)
     return len(kinds) == 1 and kinds[0] in (*_REWRITING, "headers") and "headers.allowedhosts" not in middleware
 
 
 def redirects_to_https(middleware: Options) -> bool:
-    """Return whether the middleware redirects all plain requests to HTTPS."""
+    """Return whether the middleware redirects all plain HTTP requests to HTTPS."""
     is_for_http = middleware.get("redirectregex.regex", "").lstrip("^").startswith("http://")
     return middleware.get("redirectscheme.scheme") == "https" or (is_for_http and not may_protect(middleware))
 
@@ -113,17 +117,21 @@ def _rewrites_well_known(middleware: Options) -> bool:
 
 
 class RouterSettings:
-    """What the middlewares of one router add up to.
+    """Accumulates the route settings that result from one router's middlewares.
 
     Attributes:
-        strip: the prefixes of each StripPrefix that precedes all rewrites.
-        redirects: by domain, as `translate_redirect` returns them.
-        patterns: by domain, the redirects that depend on more than a single path.
-        secrets: the lines of ``htpasswd`` by the name of the secret.
+        strip: the prefixes of each StripPrefix middleware that precedes all rewrites.
+        redirects: the result of `translate_redirect`, keyed by domain.
+        patterns: the regex redirects that cannot be reduced to exact paths, keyed by domain.
+        secrets: the ``htpasswd`` lines for basic auth, keyed by secret name.
     """
 
     def __init__(self, domains: Iterable[str], *, has_tls: bool, adds_tls: bool, has_route_rules: bool) -> None:
-        """`adds_tls` is as in `translate_pattern_redirect`. `has_route_rules`: whether the cluster has that level."""
+        """Start with no middlewares, for a router that serves `domains`.
+
+        `adds_tls` is as in `translate_pattern_redirect`. `has_route_rules` says whether the cluster's feature level
+        supports headers, CORS, rate limits and patterns.
+        """
         self._has_tls, self._adds_tls, self._has_route_rules = has_tls, adds_tls, has_route_rules
         self._fields: dict[str, Any] = {}
         self._request: dict[str, str] = {}
@@ -141,7 +149,7 @@ class RouterSettings:
         return bool(self._rewrites) or "Host" in self._request
 
     def make_fields(self) -> dict[str, Any]:
-        """Return the fields that all of the router's routes have."""
+        """Return the fields that all of the router's routes share."""
         headers = RouteHeaders(request=self._request, response=self._response, user=self._user_header)
         own = {"headers": None if headers == RouteHeaders() else headers, "rewrites": tuple(self._rewrites)}
         return self._fields | own
@@ -210,7 +218,7 @@ class RouterSettings:
                 self._fields["compress"] = True
                 self.warnings.append(f"ignored: `{option}` of middleware {name!r}: text is sent with gzip")
             case "headers.stsseconds" if is_count(value):
-                # The first middleware is the last one that a response passes.
+                # The first middleware wins, because a response passes through it last.
                 if int(value):
                     self._fields.setdefault("hsts", f"{int(value)}s")
             case "headers.customrequestheaders.x-forwarded-proto" if value == "https" and self._has_tls:
@@ -232,7 +240,10 @@ class RouterSettings:
 
     @contextmanager
     def _attempt(self, name: str, dropped: Options | None, option: str) -> Iterator[None]:
-        """Turn a ValueError of the block into a warning, or into NotCarried if what is `dropped` may protect."""
+        """Handle a ValueError from translating an option inside the `with` block.
+
+        Raises NotCarried if the `dropped` options may protect the service. Otherwise, records a warning.
+        """
         try:
             yield
         except TooLarge:
@@ -288,7 +299,7 @@ class RouterSettings:
                     raise ValueError(problem)
                 if "$NONCE" in value:
                     raise ValueError("routes generate no nonces")
-                # The first middleware is the last one that a response passes.
+                # The first middleware wins, because a response passes through it last.
                 if header != "Strict-Transport-Security" or "hsts" not in self._fields:
                     self._response.setdefault(header, unescape_dollars(value))
         if given := CORS_OPTIONS.intersection(options):
@@ -318,7 +329,10 @@ class RouterSettings:
         self._rewrites.append(rewrite)
 
     def _add_strip(self, name: str, option: str, prefixes: list[tuple[str | None, str]]) -> None:
-        """`prefixes`: the path of each, if it is a single one, and its pattern."""
+        """Add a prefix-stripping middleware, as literal prefixes if possible, or else as a rewrite.
+
+        `prefixes` holds (literal path, regex) pairs. The path is None if the regex matches more than one path.
+        """
         paths = [path for path, _ in prefixes if path is not None]
         if len(paths) == len(prefixes) and not self._rewrites:
             self.strip.append(paths)
@@ -328,7 +342,10 @@ class RouterSettings:
             self.warnings.append(f"middleware {name!r} strips its prefix without sending X-Forwarded-Prefix")
 
     def _add_redirects(self, name: str, options: Options) -> None:
-        """Prefer redirects of whole domains and single paths, which need no replica. The first middleware wins."""
+        """Add a RedirectRegex middleware. The first middleware that matches a request wins.
+
+        Redirects of whole domains and exact paths are preferred to patterns, because they need no running replica.
+        """
         for domain, known in self.redirects.items():
             try:
                 found = translate_redirect(options, domain, has_tls=self._has_tls)
@@ -353,7 +370,7 @@ class RouterSettings:
 
 
 def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the ranges of the clients that pass both lists. Raises NotCarried."""
+    """Return the intersection of two IP allow lists. Raises NotCarried if it is empty or a range is invalid."""
     if first == second:
         return first
     try:

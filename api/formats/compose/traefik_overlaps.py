@@ -1,9 +1,11 @@
-"""Compares the route that a request gets with the router that Traefik chooses for it. Pure.
+"""Ensures that routes translated from Traefik labels expose no more than Traefik did. Pure.
 
-Traefik chooses by entry point and priority, and its `PathPrefix(/admin)` also has `/admin.php`. Routes go by the
-longest path, in whole segments. And the requests of a router without a route go to any route that covers them.
+The two match requests differently. Traefik chooses a router by entry point and priority, and its `PathPrefix(/admin)`
+also matches `/admin.php`. Hivemind chooses the route with the longest path, matching whole segments. In addition, the
+requests of a router that got no route go to any other route that covers them.
 
-Both choices change only at the paths in the rules, so a few requests around each of these stand for all.
+Both choices change only at the paths in the rules. So this module compares the choices for a few sample requests around
+each such path, which covers all requests.
 """
 
 from __future__ import annotations
@@ -18,24 +20,27 @@ from api.deploy_engine.notes import Note
 from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildcard_of
 
 Lane = tuple[str, bool]
-"""A public entry point, and whether the connection has TLS. Only routers of the same lane compete for a request."""
+"""A public entry point's name, and whether the connection uses TLS.
+
+Only routers in the same lane compete for a request.
+"""
 ALWAYS = 2**64
-"""A priority above those of all HTTP routers."""
+"""A priority higher than that of any HTTP router."""
 _OTHER = "\0"
-"""Continues a path in a way that no rule names."""
+"""A path suffix that no rule contains, used to build sample request paths."""
 _WAY_OUT = "set the routes by `x-hivemind: {routes: …}`"
 
 
 class Claim(Struct, frozen=True, kw_only=True):
-    """Requests that a router may get.
+    """A set of requests that a Traefik router may match, with the router's access controls.
 
     Attributes:
-        service: of the compose file, or of Traefik if the router names that of another container.
-        domain: None for any.
-        guards: the names of the middlewares and TLS options that may refuse clients.
+        service: the compose service, or the Traefik service if the router targets another container's.
+        domain: the matched domain; None for any domain.
+        guards: the names of the middlewares and TLS options that may reject clients.
         edits: the names of the middlewares that change paths or headers in a way that may protect the service.
         redirected: the lanes in which the requests are redirected to HTTPS.
-        is_certain: whether the router certainly matches these requests, and a route has them.
+        is_certain: whether the router definitely matches these requests, and was translated into a route.
     """
 
     where: str
@@ -59,7 +64,7 @@ class Claim(Struct, frozen=True, kw_only=True):
 
 
 class Translated(Struct, frozen=True):
-    """A route, with a claim of the router whose settings it has, and that router's routes for paths within it."""
+    """A translated route, the claim of the router it came from, and that router's extra routes for subpaths."""
 
     route: HttpRoute
     router: Claim
@@ -67,7 +72,10 @@ class Translated(Struct, frozen=True):
 
 
 def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes: list[Note]) -> list[Translated]:
-    """Return `routes`, narrowed where they are more open than Traefik. Where that cannot be done, add a refusal."""
+    """Return `routes`, restricted wherever they would expose more than Traefik does.
+
+    Where that is impossible, append a refusal to `notes`.
+    """
     claims_by_domain: dict[str | None, list[Claim]] = defaultdict(list)
     routes_by_domain: dict[str, list[Translated]] = defaultdict(list)
     for claim in claims:
@@ -107,7 +115,7 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
     for each in routes:
         keep_http = each.route.keep_http and each not in secure_only
         others = routes_by_domain[each.route.domain]
-        # A detail takes requests only from its own route, and so opens nothing.
+        # A subpath route takes requests only from its parent route, so it exposes nothing new.
         details = [
             one
             for one in each.details
@@ -118,7 +126,7 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
 
 
 def _note_prefixes(claims: Iterable[Claim], routes_by_domain: Mapping[str, Sequence[Translated]]) -> Iterator[Note]:
-    """Yield a warning for each `PathPrefix(/api)` whose replicas get `/apiv2` only from Traefik."""
+    """Warn about each prefix such as `PathPrefix(/api)` that matches `/apiv2` in Traefik but not as a route."""
     prefixes = {(claim.where, claim.domain, claim.path): claim for claim in claims if not claim.is_exact}
     noted = set()
     for (where, domain, path), claim in prefixes.items():
@@ -132,7 +140,7 @@ def _note_prefixes(claims: Iterable[Claim], routes_by_domain: Mapping[str, Seque
 
 
 def _list_paths(claims: Iterable[Claim]) -> list[str]:
-    """Return a path of each kind of request that routers or routes tell apart."""
+    """Return one sample path for each class of requests that routers or routes can distinguish."""
     paths = {claim.path.rstrip("/") for claim in claims}
     return sorted({path + end for path in paths for end in ("/", f"/{_OTHER}", *(("", _OTHER) if path else ()))})
 
@@ -143,15 +151,15 @@ def _choose_route(routes: Iterable[Translated], path: str) -> Translated | None:
 
 
 def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls: bool) -> tuple[Claim, str] | None:
-    """Return a router that Traefik may choose and that refuses more than `own`, with the difference in words."""
+    """Return a router that Traefik may choose and that is stricter than `own`, and a description of the difference."""
     lanes = {lane for claim in matching for lane in claim.lanes if lane[1] == has_tls}
     if has_tls and not any(lane[1] for lane in own.lanes):
-        # The route answers by HTTPS what the router answered by plain HTTP.
+        # The route serves over HTTPS what the router served over plain HTTP.
         lanes |= own.lanes - own.redirected
     is_own = any(claim.where == own.where for claim in matching)
     for lane in sorted(lanes):
         winners = list(_list_winners(matching, lane))
-        # With `keep_http`, the route also stands for another router, of other lanes.
+        # With `keep_http`, the route also replaces another router, in other lanes.
         is_own_lane = lane in own.lanes or own.lanes.isdisjoint(lanes)
         is_hidden = all(claim.service != own.service for claim in winners)
         for claim in winners:
@@ -165,7 +173,7 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
             if lane in claim.redirected and is_own_lane:
                 return claim, "that Traefik redirects to HTTPS; "
             is_whole = claim.is_exact or f"{path}/".startswith(f"{claim.path.rstrip('/')}/")
-            # The other service may be one that only refuses. A pattern of domains is mostly about other domains.
+            # The other service may exist only to reject requests. A domain pattern usually targets other domains.
             diverts = is_hidden if claim.is_certain else claim.domain is not None and lane not in claim.redirected
             if diverts and is_whole and claim.service != own.service and is_own and is_own_lane:
                 return claim, f"that Traefik gives to {claim.service}; raise its priority, or "
@@ -173,7 +181,7 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
 
 
 def _list_winners(matching: Sequence[Claim], lane: Lane) -> Iterator[Claim]:
-    """Return the routers that may get a request. Of equal priorities, Traefik may choose any."""
+    """Yield the routers that may receive a request. Traefik may choose any of those with equal priority."""
     present = [claim for claim in matching if lane in claim.lanes]
     # Older versions of Traefik have no wildcards in Host(…).
     certain = [claim for claim in present if claim.is_certain]
@@ -183,6 +191,10 @@ def _list_winners(matching: Sequence[Claim], lane: Lane) -> Iterator[Claim]:
 
 
 def _redirect_to_folder(route: HttpRoute) -> HttpRoute:
-    """Return the route of `PathPrefix(/a/)` also has `/a`. This one takes that path away from the replicas."""
+    """Return an exact route that redirects `/a` to `/a/`.
+
+    The route for `PathPrefix(/a/)` also matches `/a`, unlike Traefik. This redirect keeps that path from reaching the
+    replicas.
+    """
     redirect = Redirect(to=f"{route.address}/", status=307)
     return HttpRoute(domain=route.domain, path=route.path, exact=True, tls=route.tls, redirect=redirect)

@@ -1,6 +1,7 @@
-"""Reads Traefik's middlewares that change paths and URLs as the regular expressions of routes. Pure.
+"""Translates Traefik middlewares that change paths and URLs into regex rewrites and redirects. Pure.
 
-All functions raise ValueError for what routes cannot do. Sources: Traefik 3, "HTTP Middlewares", and Go's `regexp`.
+All functions raise ValueError if routes cannot express the middleware. Sources: Traefik 3, "HTTP Middlewares", and Go's
+`regexp`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _Rule = TypeVar("_Rule", PathRewrite, PatternRedirect)
 
 
 def translate_rewrite(kind: str, options: Options) -> PathRewrite:
-    """Return what a middleware of the `kind` addprefix, replacepath or replacepathregex does."""
+    """Translate a middleware whose `kind` is addprefix, replacepath or replacepathregex into a path rewrite."""
     if kind == "replacepathregex":
         regex, replacement = (options.get(f"{kind}.{name}", "").strip() for name in ("regex", "replacement"))
         pattern, to = _translate(regex, replacement, _IN_PATHS)
@@ -37,19 +38,22 @@ def translate_rewrite(kind: str, options: Options) -> PathRewrite:
 
 
 def translate_strip(patterns: Iterable[str]) -> PathRewrite:
-    """Return the rewrite that strips the first of `patterns` with which a path begins."""
+    """Return a rewrite that strips the first of `patterns` that matches the start of a path."""
     pattern, to = _translate(f"^(?:{'|'.join(patterns)})", "", _IN_PATHS)
     return _check(PathRewrite(pattern=pattern, to=to))
 
 
 def read_literal(pattern: str) -> str | None:
-    """Return the path that a pattern for prefixes spells out; None if it matches several."""
+    """Return the literal path that a prefix regex matches, or None if it can match more than one path."""
     found = _LITERAL.fullmatch(pattern)
     return found[1].replace("\\", "") if found else None
 
 
 def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRedirect:
-    """Return what a RedirectRegex does. `adds_tls`: whether the route serves by HTTPS what the router did by HTTP."""
+    """Translate a RedirectRegex middleware into a pattern redirect.
+
+    `adds_tls` says whether the route serves over HTTPS what the router served over HTTP.
+    """
     regex, replacement = (options.get(f"redirectregex.{name}", "") for name in ("regex", "replacement"))
     pattern, to = _translate(regex.replace("http:", "https?:") if adds_tls else regex, replacement, f"{_IN_PATHS}?#")
     status = 308 if is_true(options.get("redirectregex.permanent", "")) else 307
@@ -57,7 +61,7 @@ def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRe
 
 
 def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
-    """Return the pattern and the replacement with numbers in place of the names of groups."""
+    """Return the pattern and the replacement, with named groups converted to numbered groups."""
     if len(regex) > _LONGEST or len(replacement) > _LONGEST:
         raise ValueError(f"expected a pattern and a replacement of at most {_LONGEST} characters")
     spend(values=10 * len(regex))

@@ -1,4 +1,4 @@
-"""Reads the rules of Traefik's routers as domains and paths. Pure.
+"""Parses the rules of Traefik routers into domains and paths. Pure.
 
 Source: Traefik 3, "Rules & Priority".
 """
@@ -15,17 +15,20 @@ _TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")
 
 
 class NotCarried(Exception):
-    """A router has no counterpart. The text is the reason."""
+    """A Traefik router cannot be translated into a route. The message gives the reason."""
 
 
 Match = tuple[str | None, str, bool]
-"""A domain, or None for any; a path, or "" for any; and whether only this path matches, not those below it."""
+"""A set of requests, as (domain, path, is_exact).
+
+The domain None matches any domain, and the path "" any path. Unless `is_exact`, paths with that prefix match too.
+"""
 _VALUES_PER_MATCH = 10
 _EVERYTHING: Match = (None, "", False)
 
 
 def read_rule(rule: str) -> list[tuple[str, str, bool]]:
-    """Return the domains and paths of the requests for which `rule` holds. Raises NotCarried."""
+    """Return the (domain, path, is_exact) triples that `rule` matches. Raises NotCarried if it is unsupported."""
     tokens = list(_tokenise(rule))
     matches = _parse_either(tokens)
     if tokens or not matches:
@@ -39,7 +42,7 @@ def read_rule(rule: str) -> list[tuple[str, str, bool]]:
 
 
 def estimate_rule(rule: str) -> list[Match]:
-    """Return the requests for which `rule` holds, and more than these if it is not understood."""
+    """Return the requests that `rule` matches, or a superset of them if the rule is not fully supported."""
     try:
         matches = _parse_either(list(_tokenise(rule, is_strict=False)))
     except NotCarried:
@@ -48,7 +51,7 @@ def estimate_rule(rule: str) -> list[Match]:
 
 
 def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
-    """Yield operators and brackets, and the matches of functions.
+    """Yield a rule's operators and parentheses, and a list of matches for each matcher such as `Host`.
 
     Unless `is_strict`, unknown functions match everything.
     """
@@ -117,7 +120,7 @@ def _measure(matches: list[Match]) -> int:
 
 
 def _join_matches(one: Match, other: Match) -> Match | None:
-    """Return the match of what both match; None if that is nothing."""
+    """Return the intersection of two matches, or None if it is empty."""
     domain = one[0] or other[0]
     outer, inner = sorted((one[1:], other[1:]))
     if other[0] not in (None, domain) or (outer[1] and outer != inner) or not inner[0].startswith(outer[0]):

@@ -1,4 +1,7 @@
-"""Recognises the service that runs Traefik. The command line imports it, so it needs nothing of the daemon. Pure."""
+"""Detects whether a compose service runs Traefik. Pure.
+
+The CLI imports this module, so it must not depend on the daemon.
+"""
 
 from __future__ import annotations
 
@@ -10,5 +13,5 @@ _PROVIDER = re.compile(r"(--|traefik_)providers[._](docker|swarm)", re.IGNORECAS
 
 
 def runs_traefik(image: str, words: Iterable[str] = ()) -> bool:
-    """Return whether a service runs Traefik. An image of the project's own is known by its flags or variables."""
+    """Return whether a service runs Traefik. A custom image is recognised by its flags or variables in `words`."""
     return bool(_IMAGE.fullmatch(image) or any(map(_PROVIDER.match, words)))

@@ -1,8 +1,8 @@
-"""Reads the static configuration of a compose file's Traefik: its file, flags or variables. Pure.
+"""Parses the static configuration of a compose file's Traefik service: its file, flags or variables. Pure.
 
-Only options on an allow-list are accepted, because any other one may protect the services.
+Only options on an allow-list are accepted, because any other option may protect the services.
 
-Source: Traefik 3, "Install Configuration Options". The first source that exists is the only one that counts.
+Source: Traefik 3, "Install Configuration Options". Only the first of the three sources that exists is used.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ TRUE = ("true", "t", "1", "")
 FALSE = ("false", "f", "0")
 _SECURE = re.compile(r"(?<!in)secure|https")
 _PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
-"""The usual names of public entry points, for files without their Traefik."""
+"""Conventional names of public entry points, used when the compose file does not include Traefik itself."""
 _FILE = re.compile(r"(/etc/traefik|/root(/\.config)?)?/traefik\.(toml|ya?ml)")
 _FOLDERS = ("/etc", "/etc/traefik", "/root", "/root/.config")
 _UNDERSTOOD = re.compile(
@@ -46,10 +46,10 @@ class EntryPoint(Struct, frozen=True, kw_only=True):
     """A port on which Traefik listens.
 
     Attributes:
-        is_public: published on all addresses of the machine.
-        is_default: used by routers that name none.
-        has_tls: all its routers have TLS.
-        redirect_priority: that of its redirect of all plain requests; None if it has none.
+        is_public: whether it is published on all of the machine's addresses.
+        is_default: whether routers that name no entry point use it.
+        has_tls: whether all its routers use TLS.
+        redirect_priority: the priority of its redirect of all plain HTTP requests; None if it has no redirect.
     """
 
     is_public: bool = True
@@ -59,12 +59,15 @@ class EntryPoint(Struct, frozen=True, kw_only=True):
     redirect_priority: int | None = None
 
     def redirects(self, priority: int) -> bool:
-        """Return whether the plain requests of a router with `priority` are redirected."""
+        """Return whether this entry point redirects the plain HTTP requests of a router with `priority`."""
         return self.redirect_priority is not None and self.redirect_priority >= priority
 
 
 class Static(Struct, frozen=True):
-    """`entry_points`: by name in lower case; None if the file has no Traefik."""
+    """Traefik's static configuration, as far as it affects routes.
+
+    `entry_points` is keyed by lower-case name, and is None if the compose file has no Traefik service.
+    """
 
     exposes_by_default: bool = True
     entry_points: Mapping[str, EntryPoint] | None = None
@@ -93,7 +96,7 @@ def is_traefik(service: ComposeService) -> bool:
 def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:
     """Read the static configuration of Traefik.
 
-    `contents`: the project's configs and secrets. Raises ValueError if the configuration is not understood.
+    `contents` holds the project's configs and secrets. Raises ValueError if the configuration is not understood.
     """
     flags = dict(_read_flags([*(service.entrypoint or ()), *(service.command or ())]))
     variables = {
@@ -145,7 +148,7 @@ def _is_public(address: str, service: ComposeService) -> bool:
 
 
 def _read_flags(words: list[str]) -> Iterator[tuple[str, str]]:
-    """Return a flag that is repeated has the list of its values."""
+    """Parse command-line flags into (name, value) pairs. The values of a repeated flag are joined by commas."""
     found: dict[str, list[str]] = {}
     for i, word in enumerate(words):
         if word.startswith("--"):
@@ -189,7 +192,7 @@ def _read_file(
 
 
 def _flatten(tree: Any) -> dict[str, str]:
-    """Return the options as flags name them. The values of a list are joined by commas."""
+    """Flatten a configuration tree into dotted option names, as in flags. List values are joined by commas."""
     found: dict[str, list[str]] = {}
     waiting = [("", tree)]
     for name, value in waiting:

@@ -1,4 +1,4 @@
-"""Translates a compose project with what the cluster knows about its stack."""
+"""Translates a compose project into a stack's objects, taking the current cluster state into account."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from consensus.store.tables import list_keys, list_labelled
 
 
 def _traefik(state: State, stack: str) -> str:
-    """The app outside of `stack` that runs Traefik for the cluster; "" if none does."""
+    """Return the name of the app outside `stack` that runs Traefik on port 80 or 443, or "" if there is none."""
     for port in (80, 443):
         owner = state.find_publisher(PublishedPort(port, "tcp"))
         spec = None if owner is None else state.apps[owner].spec
@@ -43,14 +43,14 @@ def _traefik(state: State, stack: str) -> str:
 def translate_stack(
     state: State, compose: Mapping[str, Any], stack: str, *, secret_values: Mapping[str, str] = {}
 ) -> Wanted:
-    """Return the objects of a project. This blocks. Raises InvalidRequest.
+    """Translate a compose project into the stack's desired objects. Blocks. Raises InvalidRequest.
 
-    `secret_values`, by variable name, replace the references in the fields in which nodes expand none.
+    `secret_values`, keyed by variable name, are substituted into the fields in which nodes do not expand references.
     """
     proxy = _traefik(state, stack)
     filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
     wanted = filled.hide_values(_translate_filled(state, filled.document, stack, proxy))
-    # A refusal would only say that a reference is no number, port or name. Builds come later, but would fail.
+    # A refusal would only say that the reference is not a valid number, port or name. Builds run later, but would fail.
     if filled.missing and (wanted.refusals or any(".build." in each.place for each in filled.missing)):
         raise UnresolvedReference(f"{describe(filled.missing)}. {advise_for_files(state, stack, filled.missing)}")
     return wanted
@@ -83,7 +83,7 @@ def _map_mounts(project: ComposeProject, wanted: Wanted) -> MountPaths:
 
 
 def list_present(state: State, stack: str) -> dict[str, set[str]]:
-    """Return what the stack has, for `reading.read_project`."""
+    """Return the names of the stack's existing secrets, volumes and images, for `reading.read_project`."""
     volumes = list_keys(state, "volumes", stack)
     images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
     return {
@@ -96,7 +96,10 @@ def list_present(state: State, stack: str) -> dict[str, set[str]]:
 
 
 def _list_builds(state: State, stack: str) -> Iterator[str]:
-    """Yield ``SERVICE=IMAGE`` for the images that only the cluster has, with the digest if the name has moved on."""
+    """Yield ``SERVICE=IMAGE`` for each image that exists only in the cluster's registry.
+
+    The image includes its digest if its tag now points to another image.
+    """
     for table in ("apps", "jobs"):
         for row in list_labelled(state, table, stack, LABEL, stack):
             spec = find_coming_spec(state, row) if table == "apps" else row.spec

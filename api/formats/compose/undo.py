@@ -1,4 +1,4 @@
-"""Undoes the last change of a stack's code or settings, by a rollback to the deploy before it."""
+"""Undoes the last change to a stack's code or settings by rolling back to the preceding deploy."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
 _SETTLED = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)
-"""After any other deploy, the stack may run a mix of two versions."""
+"""Statuses that leave the stack on one version. After any other deploy, it may run a mix of two versions."""
 
 
 class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
-    """The result of a rollback of a whole stack.
+    """The result of rolling back a whole stack.
 
     Attributes:
-        restores: the number of the deploy to which the stack returns.
-        undoes: a sentence that names the change that is undone.
-        changes: the code, variables and fields that change.
-        keeps: the databases, volumes, domains and services that stay as they are today.
-        skips: the newer deploys that changed only what a rollback keeps.
+        restores: the number of the deploy that the stack is rolled back to.
+        undoes: a sentence that describes the change being undone.
+        changes: the code, variables and fields that the rollback changes.
+        keeps: the databases, volumes, domains and services that the rollback leaves unchanged.
+        skips: newer deploys that were skipped, because they changed only things that a rollback keeps.
     """
 
     restores: int
@@ -54,7 +54,7 @@ class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
 async def undo_change(
     call: Call, stack: str, chosen: StackDeploy | None, timeout_s: float, *, dry_run: bool
 ) -> StackUndoAnswer:
-    """Roll back to the `chosen` deploy, by default to the one before the last change. Raises ApiError."""
+    """Roll back to the `chosen` deploy, or by default to the deploy before the last change. Raises ApiError."""
     state = call.state
     undone, target = _find_last_change(call, stack) if chosen is None else (None, chosen)
     today = load_deployed(call, stack)
@@ -93,7 +93,7 @@ def _warn_of_builds(state: State, stack: str) -> Iterator[str]:
 
 
 def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:
-    """Return the deploy to undo, and the one that ran before it. Raises Conflict if that is not clear."""
+    """Return the deploy to undo and the deploy that preceded it. Raises Conflict if there is no clear choice."""
     rows, current = list_deploys(call.state, stack), find_current_deploy(call.state, stack)
     if current is None:
         raise Conflict(f"stack {stack!r} has no successful deploy to return to")
@@ -127,13 +127,13 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
 
 
 def _find_version(rows: list[StackDeploy], number: int) -> StackDeploy | None:
-    """Return the deploy with this number, or else the last successful one before it."""
+    """Return the newest successful deploy whose number is at most `number`."""
     good = (row for row in reversed(rows) if row.status is StackDeployStatus.SUCCEEDED or row.replaces is not None)
     return next((row for row in good if row.number <= number), None)
 
 
 def _explain_no_effect(last: Entry, undone: StackDeploy) -> str:
-    """Return why the newest entry of the history has left nothing to undo; "" if it has."""
+    """Explain why the newest history entry left nothing to undo, or return "" if it can be undone."""
     if isinstance(last.row, StackDeploy):
         if last.row.status is StackDeployStatus.ROLLING_BACK:
             return f"deploy {last.number} is already being rolled back"
@@ -145,7 +145,7 @@ def _explain_no_effect(last: Entry, undone: StackDeploy) -> str:
 
 
 def _explain_saved_build(call: Call, newest: StackDeploy) -> str:
-    """Return a reason if the last change is of build settings, which are saved without a deploy; "" otherwise."""
+    """Return an explanation if the last change only saved build settings without a deploy, or "" otherwise."""
     deployed = load_version(call, newest.stack, newest.objects.settings_version)
     names = [] if deployed is None else load_deployed(call, newest.stack).build.list_differences(deployed.build)
     reason = f"the last change is of the build settings ({', '.join(names)}), and was not deployed"
@@ -153,7 +153,7 @@ def _explain_saved_build(call: Call, newest: StackDeploy) -> str:
 
 
 def _is_kept(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
-    """Return whether a rollback to `before` would keep everything that `row` has changed."""
+    """Return whether the deploy `row` changed only things that a rollback to `before` would keep."""
     old, new = before.objects.rendering, row.objects.rendering
     if old is not None and new is not None:
         has_same_code = old.source == new.source
@@ -169,7 +169,10 @@ def _is_kept(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
 
 
 def _has_own_services(call: Call, row: StackDeploy) -> bool:
-    """A database may have been added before the first deploy of the files. Returning to that would delete the site."""
+    """Return whether a deploy has any service other than added databases.
+
+    A database may be added before the first deploy of the files. Rolling back to that point would delete the site.
+    """
     settings = load_version(call, row.stack, row.objects.settings_version) or StackSettings()
     return any(spec and name not in settings.databases for name, spec in (row.objects.apps | row.objects.jobs).items())
 

@@ -1,4 +1,7 @@
-"""What a deploy of some services needs to know of the others: their mounts, and Traefik's settings. Pure."""
+"""Summarises the compose services that a partial deploy (`--only`) leaves out. Pure.
+
+The deploy still needs to know their mounts and their Traefik settings.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ def list_written_paths(service: Mapping[str, Any]) -> list[str]:
 
 
 def outline_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Return the value of `ComposeProject.unselected` for `services`. It has no variables but those of Traefik."""
+    """Return the value of `ComposeProject.unselected` for `services`.
+
+    It contains no environment variables other than Traefik's.
+    """
     outlines = {}
     for name, service in services.items():
         given = {**(service.get("labels") or {}), **((service.get("deploy") or {}).get("labels") or {})}

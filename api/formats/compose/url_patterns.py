@@ -1,7 +1,8 @@
-"""Applies the regular expressions of Traefik's labels to URLs, and to all URLs of a domain at once. Pure.
+"""A small regex engine for applying the patterns in Traefik labels to URLs. Pure.
 
-Python's `re` cannot do the latter, and a user's pattern could keep it busy for hours. Only a subset of Go's syntax is
-read: characters, classes, groups, `|`, `?`, anchors, and `*` or `+` after a single character or class.
+It can match a single URL, or symbolically all URLs of a domain at once. Python's `re` cannot do the latter, and a
+user's pattern could keep it backtracking for hours. Only a subset of Go's syntax is supported: characters, classes,
+groups, `|`, `?`, anchors, and `*` or `+` after a single character or class.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from msgspec import Struct
 from consensus.model.expansion import check_depth, spend
 
 ANY_REST = "\0"
-"""At the end of a URL, it stands for every continuation."""
+"""A wildcard character that stands for any suffix when it ends a URL."""
 _TOKEN = re.compile(
     r"\(\?:|[()|^$?]|(?P<atom>\[\^?(?:[^]\[\\]|\\[\Wdw])+\]|\\[\Wdw]|[^\\\[*+{])(?P<run>[*+])?",
     re.ASCII,
@@ -27,11 +28,15 @@ _LONGEST, _MOST_BRANCHES, _MOST_STEPS = 300, 32, 20_000
 
 
 class Unreadable(ValueError):
-    """The pattern is outside of the subset, or its result depends on what `ANY_REST` stands for."""
+    """The pattern uses unsupported syntax, or its result depends on the suffix that `ANY_REST` stands for."""
 
 
 class _Item(Struct, frozen=True):
-    """A character within `ranges`, a run of any number of them, an anchor, or a bracket of the group `number`."""
+    """One element of a parsed pattern.
+
+    It is a character in `ranges`, a run of any number of such characters, an anchor, or a parenthesis of group
+    `number`.
+    """
 
     kind: Literal["one", "run", "^", "$", "(", ")"]
     ranges: tuple[tuple[str, str], ...] = ()
@@ -51,7 +56,7 @@ _Marks = tuple[tuple[int, int], ...]
 
 
 class UrlPattern:
-    """A pattern, as the list of its alternatives. All methods raise Unreadable."""
+    """A regex, parsed into a list of alternatives. All methods may raise Unreadable."""
 
     def __init__(self, text: str) -> None:
         self._tokens = list(_TOKEN.finditer(text[:_LONGEST]))
@@ -64,7 +69,7 @@ class UrlPattern:
         spend(values=sum(map(len, self._branches)) // 10)
 
     def substitute(self, url: str, replacement: str) -> str | None:
-        """Return `url` with the first match replaced as Go does it; None if the pattern does not match."""
+        """Return `url` with the first match replaced as in Go, or None if the pattern does not match."""
         self._steps = 0
         try:
             for start in range(len(url.removesuffix(ANY_REST))):
@@ -78,7 +83,9 @@ class UrlPattern:
         return None
 
     def list_paths(self) -> list[tuple[str, bool]]:
-        """Return the paths that the pattern spells out after the domain, each with whether the URL must end there."""
+        """Return the literal paths that follow the domain in the pattern, each with whether it is anchored at the
+        end.
+        """
         paths = []
         for branch in self._branches:
             items = [item for item in branch if item.kind not in "^()"]
@@ -91,7 +98,7 @@ class UrlPattern:
         return list(dict.fromkeys(paths))
 
     def _parse(self, depth: int) -> list[_Branch]:
-        """Read up to the end of the group, and return its alternatives in the order in which Go prefers them."""
+        """Parse up to the end of the current group, and return its alternatives in Go's order of preference."""
         check_depth(depth)
         done: list[_Branch] = []
         branches: list[_Branch] = [()]
@@ -126,7 +133,7 @@ class UrlPattern:
         return [(_Item("(", number=number), *branch, _Item(")", number=number)) for branch in inner]
 
     def _match(self, items: Sequence[_Item], url: str, at: int, marks: _Marks) -> tuple[int, _Marks] | None:
-        """Return the end of the match at `at`, and the positions of the brackets."""
+        """Match `items` at position `at`, and return the match's end and the group boundaries, or None."""
         for i, item in enumerate(items):
             self._steps += 1
             if self._steps > _MOST_STEPS:
@@ -139,7 +146,7 @@ class UrlPattern:
             elif item.kind == "run":
                 return self._match_run(item, items[i + 1 :], url, at, marks)
             elif url[at:] == ANY_REST:
-                # `/(.+)` is taken for `/(.*)`.
+                # `/(.+)` is treated as `/(.*)`.
                 if not (item.is_dot and items[i + 1 : i + 2] and items[i + 1].kind == "run" and items[i + 1].is_dot):
                     raise Unreadable("its pattern depends on the path")
             elif item.kind == "$":
@@ -180,7 +187,10 @@ def _list_ranges(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _spell(item: _Item) -> str:
-    """Return the character that the author means; `ANY_REST` if there are several. Dots are seldom escaped."""
+    """Return the literal character that `item` matches, or `ANY_REST` if it matches several.
+
+    A dot counts as literal, because authors rarely escape dots.
+    """
     if item.kind == "one" and item.is_dot:
         return "."
     is_single = item.kind == "one" and not item.is_negated and len({end for pair in item.ranges for end in pair}) == 1
@@ -194,7 +204,7 @@ def _is_for_the_start(branch: _Branch) -> bool:
 
 
 def _expand(replacement: str, url: str, start: int, end: int, marks: _Marks) -> str:
-    """Fill in the groups. As in Go, `$1x` names the group `1x`, and an unknown group is empty."""
+    """Substitute groups into `replacement`. As in Go, `$1x` names the group `1x`, and an unknown group is empty."""
 
     def fill(reference: re.Match[str]) -> str:
         name = reference[1] or reference[2]

@@ -1,7 +1,7 @@
-"""Finds the volume that `name:` means, whatever its key is today. Pure.
+"""Resolves a compose volume's `name:` to the existing cluster volume, even if its key has changed. Pure.
 
-Volumes are called by the key that they had when they were made, and have their `name:` as a label, by default that
-of docker compose. Those of released versions have no such label.
+A cluster volume is named after the key that it had in the file when it was created. Its `name:`, which defaults to the
+name that docker compose would choose, is stored as a label. Volumes that earlier releases created lack this label.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from consensus.store.tables import list_labelled
 
 
 def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tuple[ComposeProject, list[Note]]:
-    """Return the project with the cluster's names in place of the keys of its own volumes, and notes on them."""
+    """Return the project with its non-external volume keys replaced by cluster volume names, and any warnings."""
     own_volumes = {
         key: each or ComposeVolume() for key, each in project.volumes.items() if not (each and each.external)
     }
@@ -60,7 +60,7 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
 
 
 def _is_alias(declared: ComposeVolume, key: str, stack: str) -> bool:
-    """Return whether `name:` is what docker compose calls the volume with `key`."""
+    """Return whether `name:` equals docker compose's default name for the volume `key`."""
     return str(declared.name).lower() == f"{stack}_{key}"
 
 
@@ -69,9 +69,9 @@ def _find_volume(state: State, stack: str, name: str) -> Volume | None:
 
 
 def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
-    """Return the volume with the label `name`, or else the one without a label that `key` or `name` means.
+    """Return the volume labelled with `name`, or else an unlabelled volume that matches `key` or `name`.
 
-    A copy of a volume has the label of its original, which does not count.
+    A cloned volume inherits its original's label, which is ignored.
     """
     labelled: list[Volume] = list_labelled(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
     for volume in labelled:
@@ -86,7 +86,11 @@ def _find_known(state: State, stack: str, name: str, key: str) -> str | None:
 
 
 def _list_renamed(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:
-    """Yield the volumes without a label that the file has lost, and that apps mount in the place of `key`."""
+    """Yield the volumes whose key may have been renamed to `key`.
+
+    These are unlabelled volumes that the file no longer declares, and that apps currently mount where the file mounts
+    `key`.
+    """
     declared = set(map(str.lower, project.volumes))
     for _, name in _list_mounted(state, project, stack, key):
         volume = _find_volume(state, stack, name)
@@ -96,7 +100,7 @@ def _list_renamed(state: State, project: ComposeProject, stack: str, key: str) -
 
 
 def _list_mounted(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[tuple[str, str]]:
-    """Yield each service whose app has a volume where the file mounts `key`, with the name of that volume."""
+    """Yield (service, volume) for each volume that an app currently mounts where the file mounts `key`."""
     for service_name, service in project.services.items():
         paths = {str(mount.get("target")).rstrip("/") for mount in _list_mounts(service) if mount["source"] == key}
         app = state.apps.get(find_key(map_namespaces(state, "apps"), stack, service_name.lower()) or "")
@@ -105,7 +109,7 @@ def _list_mounted(state: State, project: ComposeProject, stack: str, key: str) -
 
 
 def _list_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the mounts of named volumes. What is malformed is refused later."""
+    """Return a service's mounts of named volumes. Malformed mounts are skipped here and rejected later."""
     mounts = service.get("volumes")
     dicts = (each for each in (mounts if isinstance(mounts, list) else ()) if isinstance(each, dict))
     return [each for each in dicts if each.get("type", "volume") == "volume" and isinstance(each.get("source"), str)]

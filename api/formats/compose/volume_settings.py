@@ -1,4 +1,7 @@
-"""`x-hivemind` of volumes, and at the top of a compose file for all of them. Pure."""
+"""Reads volume policies, such as replication, from the `x-hivemind` keys of a compose file. Pure.
+
+The key may appear in a volume, or at the top level as the default for all volumes.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,12 @@ from consensus.model.volume_group import PolicyRequest
 def read_volume_policies(
     project: ComposeProject, volumes: Mapping[str, Volume], apps: Mapping[str, AppSpec], notes: list[Note]
 ) -> dict[str, PolicyRequest]:
-    """Return what the project asks for `volumes`, by name. A volume's own fields win over those at the top.
+    """Return the policy that the project requests for each volume, keyed by name.
 
-    The top is not for volumes that cannot have copies: external ones, those of other types, and those of global apps.
+    A volume's own fields override the top-level defaults. The defaults do not apply to volumes that cannot be
+    replicated: external volumes, non-local volumes, and those of global apps.
     """
-    # Files keep settings for several services at the top, under an anchor.
+    # The top level may also hold settings that services share through a YAML anchor.
     top = {
         field: value
         for field, value in (project.extension or {}).items()

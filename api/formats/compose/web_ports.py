@@ -1,4 +1,4 @@
-"""Finds the services of a project to which a domain could lead. Pure."""
+"""Suggests the services and ports of a compose project that a domain could be routed to. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
-"""In the order of preference."""
+"""Common HTTP ports, in order of preference."""
 _OTHER_PROTOCOLS = frozenset({22, 25, 53, 443, 465, 587, 1433, 1883, 3306, 5432, 5672, 6379, 9229, 11211, 27017})
 
 
@@ -20,7 +20,7 @@ class WebPort(Struct, frozen=True):
 
 
 def list_web_ports(document: Mapping[str, Any]) -> list[WebPort]:
-    """Return the ports of a loaded project, the likeliest first; none if its files have domains."""
+    """Return a loaded project's likely HTTP ports, the most likely first, or [] if it already has routes."""
     services = document["services"]
     if any(map(_has_routes, services.values())):
         return []

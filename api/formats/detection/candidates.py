@@ -66,7 +66,7 @@ def find_unused_application(folder: Folder, document: Mapping[str, Any]) -> str:
 
 
 def find_application(folder: Folder) -> str:
-    """Return the summary of the application in `folder`; "" if it could not be built."""
+    """Return a summary of the application in `folder`, or "" if no way to build it is detected."""
     try:
         recipe = generate_project(folder, BuildSettings()).recipe
     except (DetectionError, OSError):
@@ -76,7 +76,7 @@ def find_application(folder: Folder) -> str:
 
 
 def describe_unused(application: str, chosen: str, remedy: str) -> list[str]:
-    """Return the warning that a deploy of `chosen` leaves out the `application`, if any, which `remedy` deploys."""
+    """Return a warning that deploying `chosen` omits `application`, suggesting `remedy`; [] if there is none."""
     problem = f"this deploys {chosen}, and nothing builds the application in the same folder ({application})"
     return [f"{problem}; {remedy} deploys it instead"] if application else []
 

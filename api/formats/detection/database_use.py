@@ -18,7 +18,10 @@ _READ_BY_LIBRARY = re.compile(r"\bdj_database_url\.config\(|\benv\.db(?:_url)?\(
 
 
 def find_database_variables(folder: Folder) -> dict[str, str]:
-    """Return the first file that reads each variable. The result is only advice, so unreadable files are skipped."""
+    """Map each database URL variable to the first source file that reads it.
+
+    The result is only a hint, so unreadable files are skipped.
+    """
     found: dict[str, str] = {}
     with suppress(OSError):
         for name in islice((name for name in folder.walk(3) if name.endswith(_SOURCES)), _MAX_FILES):

@@ -1,4 +1,7 @@
-"""The input and the result of an inspection. The daemon imports these without the detector."""
+"""Request and result types for project inspection, which predicts how a folder would be deployed.
+
+They are separate so that the daemon can import them without the detection code.
+"""
 
 from __future__ import annotations
 
@@ -13,20 +16,21 @@ from consensus.model.stack_build import StackBuild
 
 
 class ProjectDescription(Struct, frozen=True, kw_only=True):
-    """What a folder holds.
+    """The result of inspecting a project folder: how it would be built and deployed.
 
     Attributes:
-        method: `dockerfile` is the project's own. `static`, `node` and `python` have a generated one. Null if unknown.
-        summary: the method for people, such as ``Node 24 with pnpm``.
-        problem: why a deploy would fail; empty if no reason is known.
-        dockerfile, dockerignore: the generated files; empty for other methods.
-        web_ports: where a domain could lead, the likeliest first. Empty if the files have domains.
-        missing_variables: those without a value that the files use or ``.env.example`` lists, and the database URLs
-            that the code reads.
+        method: the deploy method; null if unknown. `dockerfile` uses the project's own Dockerfile. `static`, `node` and
+            `python` use a generated one.
+        summary: a human-readable description of the method, such as ``Node 24 with pnpm``.
+        problem: why a deploy would fail; empty if no problem is known.
+        dockerfile, dockerignore: the generated files; empty for methods that generate none.
+        web_ports: candidate ports to route a domain to, the most likely first. Empty if the files already have domains.
+        missing_variables: unset variables that the files use or ``.env.example`` lists, and the database URLs that the
+            code reads.
         folders: subfolders that look like projects.
-        effective_build: the method, commands and output folder of a generated build, as detected or set.
-        application: the summary of an application that the format leaves out, and that `dockerfile` would deploy.
-        env_file_variables: the names in the ``.env`` of a project without a compose file.
+        effective_build: the method, commands and output folder of a generated build, whether detected or configured.
+        application: a summary of an application that the chosen format does not deploy, but `dockerfile` would.
+        env_file_variables: the variable names in the ``.env`` of a project that has no compose file.
     """
 
     method: Literal["compose", "helm", "kubernetes", "dockerfile", "static", "node", "python"] | None = None
@@ -45,7 +49,7 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
 
 
 class InspectionRequest(Struct, frozen=True, kw_only=True):
-    """The arguments of `describe_checkout` for a child process, and the limits of that process."""
+    """The arguments for running `describe_checkout` in a child process, and that process's resource limits."""
 
     checkout: str
     path: str

@@ -15,7 +15,7 @@ from runtime.builds.base_images import expand_variables, list_instructions
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
 _DEFAULT_PORT = 8080
 _MAX_VALUE_CHARS = 100
-"""Only ports are of interest, and each use of a variable copies its value."""
+"""Variable values are truncated to this length, since only ports matter and each use copies the value."""
 _MAX_IMAGE_CHARS = 500
 _PASSES_ARGUMENTS = re.compile(r"\$\{?[@*]")
 _INITS = frozenset({"tini", "tini-static", "dumb-init", "catatonit", "env", "--", "-g", "-s"})
@@ -25,7 +25,7 @@ _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(
 
 
 def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
-    """Raises DetectionError."""
+    """Return a build recipe with the port and arguments of the existing Dockerfile `name`. Raises DetectionError."""
     instructions = list(list_instructions(folder.read_source(name)))
     base, final = _trace_last_stage(instructions)
     declared = [word.partition("=") for key, rest in instructions if key == "ARG" for word in rest.split()]
@@ -65,7 +65,7 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
 def _warn_of_entrypoint(folder: Folder, instructions: list[tuple[str, str]], inputs: Inputs) -> list[str]:
     """Return a warning unless the image's ENTRYPOINT evidently runs the commands of the Procfile.
 
-    Replacing it would skip its setup, such as the change to another user.
+    The entrypoint is not replaced, because that would skip its setup, such as switching to another user.
     """
     entrypoint = next((rest for key, rest in reversed(instructions) if key == "ENTRYPOINT"), "[]")
     names = [name for name in inputs.processes if name != WEB]
@@ -82,7 +82,7 @@ def _warn_of_entrypoint(folder: Folder, instructions: list[tuple[str, str]], inp
 
 
 def _trace_last_stage(instructions: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:
-    """Return the base image of the last stage, and its instructions after those of the stages that it extends."""
+    """Return the last stage's base image and its instructions, preceded by those of the stages that it extends."""
     stages: list[tuple[str, str, list[tuple[str, str]]]] = []
     for key, rest in instructions:
         if key == "FROM":

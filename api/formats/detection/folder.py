@@ -1,4 +1,7 @@
-"""Reads the files of an application. Anyone who can push controls them, so sizes and counts are limited."""
+"""Bounded access to an application's files, for detecting how to build it.
+
+Anyone who can push to the repository controls these files, so file sizes and counts are limited.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +33,16 @@ class DetectionError(Exception):
 
 
 class Folder:
-    """The folder `path`. Names are relative to it, with slashes. Methods raise DetectionError and OSError."""
+    """A read-only view of the directory `path`.
+
+    File names are relative to it and use forward slashes. Methods may raise DetectionError and OSError.
+    """
 
     def __init__(self, path: Path, read: Callable[[Path], bytes] = Path.read_bytes) -> None:
         self.path, self.read = path, read
 
     def has(self, name: str) -> bool:
-        # Links are not followed here, so that the result says nothing about files outside of a checkout.
+        # Do not follow links, so that the result reveals nothing about files outside the checkout.
         return os.path.lexists(self.path / name)
 
     def is_inside(self, name: str) -> bool:
@@ -51,7 +57,7 @@ class Folder:
         return sorted(os.listdir(self.path))
 
     def list_folders(self, place: str) -> list[str]:
-        """Return the names of the folders and links in the folder `place`; none if it is unreadable."""
+        """Return the names of the subfolders and links in the folder `place`, or [] if it is unreadable."""
         if not os.access(self.path / place, os.R_OK):
             return []
         with os.scandir(self.path / place) as entries:
@@ -62,7 +68,7 @@ class Folder:
         return (self.path / name).is_file() and (self.path / name).stat().st_size > _MAX_FILE_BYTES
 
     def walk(self, depth: int) -> Iterator[str]:
-        """Yield the files up to `depth` folders down, shallow ones first. Hidden folders and libraries are skipped."""
+        """Yield the files up to `depth` levels deep, breadth first. Skips hidden, dependency and test folders."""
 
         def visit() -> Iterator[list[str]]:
             waiting = [""]
@@ -84,7 +90,7 @@ class Folder:
             raise DetectionError(f"{name}: {error}") from None
 
     def read_source(self, name: str) -> str:
-        """Return the start of a file that is only searched, and may have any encoding; "" if it is missing."""
+        """Return the beginning of a file for text searches, tolerating any encoding; "" if the file is missing."""
         path = self.path / name
         # `read` returns whole files, and decides whether a link may lead out of the folder.
         if self.is_inside(name) and os.path.isfile(path) and path.stat().st_size > _MAX_SOURCE_BYTES:
@@ -135,9 +141,9 @@ class Folder:
 
 
 def open_checkout(root: Path, path: str) -> Folder:
-    """Return the folder `path` of the checkout `root`, whose own path has no links. It reads no file outside of it.
+    """Open the folder `path` of the checkout `root`, such that no file outside the checkout can be read.
 
-    Raises DetectionError and OSError.
+    The path `root` itself must contain no symbolic links. Raises DetectionError and OSError.
     """
 
     def read(file: Path) -> bytes:

@@ -1,4 +1,4 @@
-"""Decides whether a folder is a compose project, a chart, manifests, or an application to build."""
+"""Detects whether a folder is a compose project, a Helm chart, Kubernetes manifests or an application to build."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ _OF_OTHER_FORMATS = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.ya?ml"
 def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
     """Return the format of `files`, or else of the folder. Raises DetectionError and OSError.
 
-    `dockerfile` is the last choice, so it takes no folder away from the formats that earlier versions deployed.
+    `dockerfile` has the lowest priority, so that a folder which earlier versions deployed in another format keeps that
+    format.
     """
     if not files and has_format(folder, "compose"):
         return "compose"
@@ -31,7 +32,7 @@ def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
         return "helm"
     if files:
         return "compose" if has_format(folder, "compose", files) else "kubernetes"
-    # A package file has always made the deploy of manifests fail.
+    # A folder with a package file could never be deployed as manifests, so this breaks no existing deploy.
     if is_application(folder) and folder.find(*_PACKAGE_FILES):
         return "dockerfile"
     return "kubernetes" if has_format(folder, "kubernetes") else "dockerfile"
@@ -62,7 +63,7 @@ def find_entry_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) ->
 
 
 def list_manifests(folder: Folder) -> list[Path]:
-    """Return the folder's manifests, without hidden files such as .gitlab-ci.yml, and those of other formats."""
+    """List the folder's Kubernetes manifests, skipping hidden files (.gitlab-ci.yml) and files of other formats."""
     paths = sorted(path for path in folder.path.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
     return [path for path in paths if not _is_of_other_format(folder, path)]
 

@@ -1,4 +1,4 @@
-"""Generates the compose file of an application, so that it is deployed, stored and changed like any other stack."""
+"""Generates a compose file for an application that has none, so that it can be handled like any other stack."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ _OTHER_LANGUAGES = {
     "deno.json": "Deno",
     ".csproj": ".NET",
 }
-"""By the ends of file names. Serving such a folder as a static site would publish its source code."""
+"""Unsupported languages, keyed by file name suffix.
+
+Serving such a folder as a static site would publish its source code.
+"""
 _LATER_LANGUAGES = {
     "hugo.yaml": "Hugo",
     "hugo.json": "Hugo",
@@ -48,7 +51,7 @@ _LATER_LANGUAGES = {
     "go.work": "Go",
     "config.ru": "Ruby",
 }
-"""Weaker signs, which only improve the message about a folder that cannot be built."""
+"""Weaker hints of a language, used only to improve the error for a folder that cannot be built."""
 _OTHER_COMMAND = re.compile(
     r"(?:\w+=\S*\s+)*(?:\./)?(?:bundle|bin/|vendor/|php|java|mix|heroku-php|target/"
     r"|(?:ruby|rails|rake|rackup|puma|unicorn|go|hugo|jekyll|cargo|dotnet|deno|mvnw?|gradlew?)(?:\s|\Z))"
@@ -61,11 +64,11 @@ _MAX_NAMED_VARIABLES = 100
 
 
 class Generated(Struct, frozen=True, kw_only=True):
-    """The compose file of an application.
+    """The compose file generated for an application, with the build recipe that it uses.
 
     Attributes:
-        port: None if it has no web process.
-        withheld: the stack's variables that no step of the build gets.
+        port: the web service's port; None if the application has no web process.
+        withheld: the stack variables that no build step receives.
     """
 
     recipe: Recipe
@@ -77,7 +80,10 @@ class Generated(Struct, frozen=True, kw_only=True):
 
 
 def is_application(folder: Folder) -> bool:
-    """Return whether `generate_project` has a way to build the folder, if its files are complete."""
+    """Return whether the folder looks like an application that `generate_project` can build.
+
+    Its files may still turn out to be incomplete.
+    """
     return bool(
         folder.find(*dockerfile.NAMES, "package.json", "Procfile", *_PYTHON_PROJECTS, *_PYTHON_SCRIPTS)
         or static.find_root(folder)
@@ -96,14 +102,17 @@ def generate_project(
     secrets: Collection[str] = (),
     stack: str = "",
 ) -> Generated:
-    """Raises DetectionError and OSError.
+    """Detect how to build the application in `folder`, and generate its compose file.
+
+    Raises DetectionError and OSError.
 
     Args:
-        stack_variables: those of the stack's settings, with secret ones as references.
-        other_variables: those of ``.env`` and of a git stack's secrets. Builds get only the public ones.
-        passed_on: the variables of the loader's environment that the services get.
-        secrets: those of `settings.secrets` that have a value.
-        stack: its name, for the commands in messages.
+        stack_variables: the variables in the stack's settings, with references in place of secret values.
+        other_variables: the variables from ``.env`` and from a git-deployed stack's secrets. Builds receive only the
+            public ones.
+        passed_on: the variables of the loader's environment that are passed to the services.
+        secrets: the names in `settings.secrets` that have a value.
+        stack: the stack's name, for the commands that messages suggest.
     """
     urls = {name.removeprefix(FALLBACK_PREFIX) for name in stack_variables if name.startswith(FALLBACK_PREFIX)}
     stack_variables = omit_database_variables(stack_variables)
@@ -154,7 +163,7 @@ def generate_project(
         "env_file": [{"path": ".env", "required": False}],
         "environment": {**dict.fromkeys(sorted(passed_on)), "PORT": own_port},
     }
-    # As process 1, a program ignores the signal to stop unless it handles it. Other images may have their own init.
+    # As PID 1, a program ignores SIGTERM unless it handles the signal. Other images may have their own init.
     shared |= {"init": True} if recipe.method in ("node", "python") else {}
     commands = {name: list(map(_escape, make_command(text))) for name, text in inputs.processes.items()}
     services: dict[str, dict[str, Any]] = {WEB: dict(shared)} if recipe.starts_web else {}
@@ -182,12 +191,12 @@ def generate_project(
 
 
 def name_set_command(stack: str) -> str:
-    """Return the command line that changes a stack's build settings, without its flags."""
+    """Return the CLI command for changing a stack's build settings, to which the caller appends flags."""
     return f"hivemind set web -n {stack}" if stack else "hivemind set web"
 
 
 def name_env_command(stack: str) -> str:
-    """Return the command line that makes variables build secrets, without their names."""
+    """Return the CLI command for making variables build secrets, to which the caller appends their names."""
     return f"hivemind env set -n {stack} --build" if stack else "hivemind env set --build"
 
 
@@ -216,12 +225,12 @@ def _warn_of_unused_settings(folder: Folder, recipe: Recipe, inputs: Inputs) -> 
 
 
 def _find_dockerfile(folder: Folder, settings: StackBuild) -> str:
-    """Return the name of the project's own Dockerfile; "" if it has none, or the settings choose another method."""
+    """Return the name of the project's own Dockerfile, or "" if it has none or the settings choose another method."""
     return folder.find(*dockerfile.NAMES) if settings.build_method in (None, "dockerfile") else ""
 
 
 def _follow_settings(folder: Folder, inputs: Inputs) -> Recipe:
-    """Return the recipe for settings that name a method or an output folder. Raises DetectionError."""
+    """Return the build recipe when the settings specify a method or an output folder. Raises DetectionError."""
     build = inputs.build
     if build.build_method == "dockerfile":
         raise DetectionError(
@@ -247,7 +256,7 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
     names = folder.list_names()
     foreign = [(name, language) for end, language in _OTHER_LANGUAGES.items() for name in names if name.endswith(end)]
     has_package, commands = folder.has("package.json"), "\n".join(inputs.processes.values())
-    # Beside package.json, a lone script is only a tool.
+    # Next to a package.json, a lone Python script is assumed to be a helper tool.
     has_script = folder.find(*_PYTHON_SCRIPTS) or re.search(r"^(python3?|gunicorn|uvicorn)\b", commands, re.MULTILINE)
     is_python = folder.find(*_PYTHON_PROJECTS) or (has_script and not has_package)
     detectors = [describe_python] * bool(is_python) + [describe_node] * has_package
@@ -291,7 +300,7 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
 
 
 def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
-    """Return a warning if the site in the folder `root` may only be the documentation of other projects."""
+    """Warn if the static site in `root` may only be the documentation of other projects in the folder."""
     manifests = ("package.json", *dockerfile.NAMES, *FILE_NAMES, *_PYTHON_PROJECTS, *_OTHER_LANGUAGES)
     found = (name.partition("/") for name in folder.walk(2) if name.endswith(manifests))
     others = list(dict.fromkeys(top for top, below, _ in found if below and top != root))
@@ -303,7 +312,7 @@ def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
 
 
 def describe_env_file(values: Mapping[str, str], names: Collection[str], stack: str = "") -> list[str]:
-    """Return a warning that lists the `names` which a deploy takes from ``.env``, often a file for local runs."""
+    """Return a warning that lists the `names` a deploy takes from ``.env``, a file often meant for local use."""
     listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
     modes = join_names([name for name in sorted(names) if _DEVELOPMENT_MODE.fullmatch(f"{name}={values[name]}")])
     risk = f", and by {modes} it runs in development mode, which can show visitors its settings" if modes else ""
@@ -312,7 +321,7 @@ def describe_env_file(values: Mapping[str, str], names: Collection[str], stack: 
 
 
 def list_project_folders(folder: Folder) -> list[str]:
-    """Return the first subfolders that look like projects."""
+    """Return up to ten subfolders that look like projects."""
     known = {
         *FILE_NAMES,
         "Chart.yaml",
@@ -342,7 +351,7 @@ def _escape(text: str) -> str:
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes the Dockerfile as a block, so that it is readable."""
+    """YAML dumper that writes multi-line strings as blocks, so that the inline Dockerfile is readable."""
 
 
 def _represent_text(dumper: _Dumper, text: str) -> yaml.ScalarNode:

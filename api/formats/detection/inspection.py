@@ -1,4 +1,4 @@
-"""Describes what a deploy of a checkout would do, and which variables it lacks."""
+"""Inspects a git checkout to predict what deploying it would do, and which variables are missing."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ _MAX_VARIABLES = 200
 
 
 def describe_checkout(request: InspectionRequest) -> ProjectDescription:
-    """Describe a folder of the checkout, which has no links in its own path.
+    """Inspect one folder of a checkout. The checkout's own path must contain no symbolic links.
 
-    Its time and memory depend on the files, so the daemon calls it only through `Deps.inspect_checkout`.
+    Time and memory use depend on the files, so the daemon calls this only through `Deps.inspect_checkout`.
     """
     root = Path(request.checkout)
     try:
@@ -106,7 +106,10 @@ def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Map
 def _load_with_placeholders(
     folder: Folder, files: list[Path], known: Collection[str], variables: Mapping[str, str]
 ) -> tuple[Project, bool]:
-    """Return the project as if no variable were missing, and whether a service has ``.env`` as its `env_file`."""
+    """Load the project with placeholder values for its missing variables.
+
+    Also returns whether any service uses ``.env`` as its `env_file`.
+    """
     wanted: set[str] = set()
 
     def read(file: Path) -> bytes:
@@ -116,7 +119,7 @@ def _load_with_placeholders(
         wanted.update(_find_required(data.replace(b"\0", b"").decode(errors="replace")))
         return data
 
-    # Each attempt reaches further files. "1" is valid as a port, a tag, a path, a number and a flag.
+    # Each attempt may discover more files. "1" is valid as a port, a tag, a path, a number and a boolean.
     marker = "HIVEMIND_INSPECTION"
     for attempt in range(10):
         given = {name: "1" for name in wanted if name not in known or name in _PROVIDED} | {"PWD": str(folder.path)}
@@ -136,7 +139,10 @@ def _find_required(text: str) -> list[str]:
 
 
 def _read_example(folder: Folder) -> list[str]:
-    """Its values are often placeholders that no parser accepts, so only the names are read."""
+    """Return the variable names in the project's example env file, such as ``.env.example``.
+
+    Only the names are read, because the values are often placeholders that no parser accepts.
+    """
     name = folder.find(*_EXAMPLES)
     return _EXAMPLE_NAME.findall(folder.read_source(name)) if name else []
 

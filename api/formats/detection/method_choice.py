@@ -1,4 +1,7 @@
-"""Chooses the build method of a pipeline run. A push keeps the stored one; only a user's decision changes it."""
+"""Chooses how a pipeline run deploys a git stack: as compose, Helm, Kubernetes or a Dockerfile build.
+
+A push keeps the stack's stored method. Only an explicit decision by a user changes it.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,12 @@ from consensus.model.stack_rendering import BuildMethod
 
 
 class MethodChoice(Struct, frozen=True):
-    """How a run deploys its checkout.
+    """The method by which a pipeline run deploys its checkout.
 
     Attributes:
-        config: its `format` is `auto` only if the run is free to detect it.
-        ignored: the file that would choose another method for a new stack.
-        warning: for the log of the run; "" if there is none.
+        config: the stack configuration to use. Its `format` is `auto` only if the run may detect the format.
+        ignored: a file that would select a different method if this were a new stack.
+        warning: a message for the run's log, or "".
     """
 
     config: PipelineStack
@@ -31,7 +34,7 @@ class MethodChoice(Struct, frozen=True):
 
 
 class MethodChanged(Exception):
-    """The checkout lacks the files of the stack's method, and has those of another."""
+    """The checkout lacks the files for the stack's current method, but has the files for a different method."""
 
 
 def choose_method(
@@ -43,12 +46,13 @@ def choose_method(
     names_compose_file: bool,
     has_build_method: bool = False,
 ) -> MethodChoice:
-    """Return how `run` deploys the checkout `root`. This blocks. Raises MethodChanged and SecretUnavailable.
+    """Choose how `run` deploys the checkout `root`. Blocks. Raises MethodChanged and SecretUnavailable.
 
     Args:
-        stored: the methods of the stack; for a preview, those of its original.
+        stored: the methods that the stack was deployed with; for a preview, those of the stack that it previews.
         names_compose_file: whether the stack has the variable COMPOSE_FILE.
-        has_build_method: whether its build settings name a method, which chooses the application as `--type` does.
+        has_build_method: whether the build settings specify a method. Like `--type`, that selects the application
+            build.
     """
     config = pipeline.spec.stack_config
     assert config is not None
@@ -57,7 +61,7 @@ def choose_method(
     method: BuildMethod = stored.find_current() if config.format == "auto" else config.format
     is_rollback = run.reason == "rollback" and run.commit is not None
     if is_rollback and run.commit is not None and (earlier := stored.find_for_commit(run.commit.hash)):
-        # The configured files and profiles are those of today's method.
+        # The configured files and profiles belong to the current method, not the earlier one.
         config = config if earlier == method else replace(config, files=[], profiles=[], format="auto")
         method = earlier
     if not method or (config.format != "auto" and (config.files or is_set)):
@@ -76,7 +80,7 @@ def choose_method(
     stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
     command = f"`hivemind stack deploy {stack} --type {detected}`"
     if fits:
-        # Other methods often have a Dockerfile, too. A user who has chosen the type needs no reminder.
+        # Projects that use other methods often have a Dockerfile too. A user who chose the type needs no reminder.
         if detected == "dockerfile" or config.format != "auto" or is_rollback:
             return kept
         ignored = IgnoredFile(name=name, format=detected)
@@ -89,7 +93,7 @@ def choose_method(
 
 
 def _names_new_files(pipeline: Pipeline, method: Format) -> bool:
-    """Return whether a user has named the files since the last deploy, which decides the method as `--type` does."""
+    """Return whether a user has specified the files since the last deploy. Like `--type`, that selects the method."""
     assert pipeline.spec.stack_config is not None
     is_edited = pipeline.deployed is None or pipeline.deployed.at_s < pipeline.updated_at_s
     return bool(pipeline.spec.stack_config.files) and (is_edited or method == "dockerfile")

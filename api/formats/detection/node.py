@@ -1,4 +1,4 @@
-"""The Dockerfile of a Node project: a server, or a static site with a build step."""
+"""Generates the Dockerfile for a Node project: either a server, or a static site with a build step."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _DEVELOPMENT_SERVER = re.compile(
     r"|webpack-dev-server|parcel(?! build)|eleventy\s.{0,200}--serve|live-server)"
 )
 _WATCHER = re.compile(r"(?:^|[\s;&/])(?:gulp|grunt|browser-sync|lite-server)(?:\s(?!build)|\Z)")
-"""These only cause a warning, because version 0.7 ran them as the server."""
+"""Development tools that only cause a warning as the start command, because version 0.7 ran them as the server."""
 _SITE_BUILDERS = {
     "next": ("out", False),
     "@sveltejs/adapter-static": ("build", False),
@@ -49,10 +49,10 @@ _SITE_BUILDERS = {
     "@angular/core": ("dist/*/browser dist/*", True),
     "vite": ("dist", True),
 }
-"""By library: its output folders, and whether it builds a single-page application. The first match counts."""
+"""For each site builder: its output folders, and whether it builds a single-page app. The first match wins."""
 _OUTPUTS = "dist build out _site public"
 _COPIED_FOLDERS = dict.fromkeys(("gatsby", "@docusaurus/core", "@sveltejs/adapter-static"), "static")
-"""By library: the folder that it copies into the site, unless that is `public`."""
+"""The folder that each site builder copies into its output, if that is not `public`."""
 _SERVERS = {
     "nuxt": "node .output/server/index.mjs",
     "@sveltejs/adapter-node": "node build",
@@ -86,7 +86,7 @@ _OUTPUT_ABOVE = re.compile(r"\.\.\W{1,6}(?:dist|build|out|_site|public)\b")
 
 
 def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
-    """Raises DetectionError."""
+    """Return the build recipe for a Node project. Raises DetectionError if there is nothing to start or build."""
     package, build = folder.read_json("package.json", Package), inputs.build
     start = "" if build.is_static else inputs.processes.get(WEB) or _find_start(folder, package, inputs)
     port = None
@@ -132,7 +132,7 @@ def _find_start(folder: Folder, package: Package, inputs: Inputs) -> str:
     if "@nestjs/core" in libraries and package.get_script("start:prod"):
         return package.get_script("start:prod")
     if script and not _DEVELOPMENT_SERVER.search(script):
-        # Without npm in between, the server gets the signal to stop.
+        # Run the script directly rather than through npm, so that the server receives the stop signal.
         return "npm start" if package.get_script("prestart") or "npm_" in script else script
     if "nuxt generate" not in package.get_script("build"):
         for library in filter(libraries.__contains__, _SERVERS):
@@ -149,7 +149,7 @@ def _find_start(folder: Folder, package: Package, inputs: Inputs) -> str:
     main = [package.main] if isinstance(package.main, str) and is_plain_path(package.main) else []
     is_site = bool(folder.find("index.html", "src/index.html", "public/index.html"))
     for name in filter(folder.has, (*main, *_ENTRY_FILES)):
-        # Beside a page, it may be a script for browsers.
+        # Next to an index.html, the file may be a browser script.
         if not is_site or _LISTENS.search(folder.read_source(name)):
             return f"node {shlex.quote(name)}"
     return f"node {shlex.quote(main[0])}" if main and package.get_script("build") and not is_site else ""
@@ -174,7 +174,10 @@ def _describe_builder(
     after_install: str = "",
     base_path: BasePath = BasePath(),  # noqa: B008
 ) -> Recipe:
-    """Return a recipe whose Dockerfile ends with the finished build. `commands` are those that the services run."""
+    """Return a recipe whose Dockerfile installs and builds the project, but does not start it.
+
+    `commands` are the commands that the services run.
+    """
     installation, own = plan_installation(folder, package, inputs, commands, after_install), inputs.build.build_command
     script = next(filter(package.get_script, ("heroku-postbuild", "build")), "")
     command = (script and base_path.make_command(installation.manager, script)) if own is None else own
@@ -207,7 +210,7 @@ def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: st
     commands = [start, *inputs.processes.values()]
     builder = _describe_builder(folder, package, inputs, commands, after_install=after_install)
     port = port or _find_port(folder, script) or _PORT
-    # Node exits if the file of --env-file is missing. The container has the variables already.
+    # Node exits if the --env-file is missing. The container already has the variables.
     lines = [builder.dockerfile, *["RUN touch .env"] * ("--env-file" in script), "ENV HOST=0.0.0.0"]
     dockerfile = finish(builder.summary, lines, port, make_command(start) if start else None)
     watcher = (
@@ -280,7 +283,7 @@ def _find_member_start(folder: Folder, package: Package, inputs: Inputs) -> tupl
 
 
 def _check_workspace(folder: Folder, package: Package, inputs: Inputs) -> list[str]:
-    """Refuse a workspace whose build leaves no site in its root, or warn if it may. Raises DetectionError."""
+    """Raise DetectionError if a workspace's build produces no site in its root, or warn if that is uncertain."""
     members = _read_members(folder, package)
     servers = [place for place, each in members.items() if each.get_script("start")]
     problem = (
@@ -309,7 +312,7 @@ def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Re
         # A second build may write into a subfolder of the site.
         outputs = f"{outputs} {named}" if named.partition("/")[0] in outputs.split() else f"{named} {outputs}"
     if is_in_place := not builder and folder.has("index.html"):
-        # The build may only write a style sheet beside the page.
+        # The build may only generate a style sheet next to the existing page.
         outputs, is_single_page = f"{outputs} .", False
     root = "." if is_in_place and inputs.build.output_folder is None else _COPIED_FOLDERS.get(builder, "public")
     return static.describe_built_site(folder, inputs, stage, outputs, root, is_single_page=is_single_page)

@@ -1,4 +1,4 @@
-"""The Node version, the package manager and the dependency layer of a Node project."""
+"""Chooses a Node project's version and package manager, and generates its Dockerfile's install steps."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from api.formats.detection.steps import SOURCES_WARNING, install_system_packages
 from api.formats.detection.workspaces import find_members, get_patterns, list_patterns
 
 _MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
-"""In the order of preference: the default, then releases with long-term support."""
+"""Node major versions in order of preference: the default first, then long-term support releases."""
 _CODENAMES = {"fermium": 14, "gallium": 16, "hydrogen": 18, "iron": 20, "jod": 22, "krypton": 24}
 _LOCK_FILES = {
     "pnpm-lock.yaml": "pnpm",
@@ -38,16 +38,16 @@ _TOOL_VERSIONS = {
     "yarn": {"1": "1.22.22", "3": "3.8.7", "4": "4.19.0"},
     "bun": {"1": "1.5.0"},
 }
-"""By major version. Pinned, so that an unchanged commit keeps building."""
+"""The release used for each major version of a package manager. Pinned, so that an unchanged commit keeps building."""
 _CALLED_TOOLS = {"bun": "1", "pnpm": "10"}
-"""Programs that scripts call whatever the lock file is, and that Node's images lack."""
+"""Tools that Node's images lack, and that scripts may call regardless of the lock file."""
 _PNPM_10_SETTINGS = re.compile(
     r"(?:only|never|ignored)-?Built-?Dependencies|allow-?(?:All-?)?Builds|strict-?Dep-?Builds", re.IGNORECASE
 )
 _CONFIGURATION = (".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", ".pnpmfile.cjs", "bunfig.toml")
 _INSTALL_FOLDERS = ("patches", ".yarn/releases", ".yarn/plugins", ".yarn/patches")
 _MAX_COPIED_MEMBERS = 90
-"""Each takes a layer, and overlay2 allows about 125 with those of the base image."""
+"""Each copied workspace member adds a layer, and overlay2 allows about 125, including the base image's."""
 _INSTALLER = re.compile(r"(?:npm|pnpm|yarn|bun) (?:ci|install|i|workspaces focus)\b|yarn\Z")
 _LIFECYCLE = ("preinstall", "install", "postinstall", "prepare")
 _GIT_HOOKS = re.compile(r"husky|lefthook|git-hooks|hooksPath|only-allow")
@@ -55,7 +55,7 @@ _NEED_TOOLS = frozenset({"prisma", "@prisma/client", "node-gyp", "better-sqlite3
 
 
 class Package(Struct, frozen=True, rename="camel"):
-    """A ``package.json``."""
+    """The relevant fields of a ``package.json``."""
 
     main: Any = None
     homepage: Any = None
@@ -76,7 +76,10 @@ class Package(Struct, frozen=True, rename="camel"):
 
 
 class Installation(Struct, frozen=True, kw_only=True):
-    """`lines` end with all files and dependencies in /app. `hooks` run the project's own install scripts."""
+    """The Dockerfile steps that install a Node project's dependencies.
+
+    After `lines`, all files and dependencies are in /app. `hooks` run the project's own install scripts.
+    """
 
     version: str
     manager: str
@@ -123,7 +126,7 @@ def plan_installation(
     command = install = install if own is None else own.strip()
     scripts = scripts if install else []
     if scripts:
-        # They may need the sources, so they run later. The full copy restores package.json.
+        # Install scripts may need the sources, so they run later. Copying all files restores package.json.
         install = f"npm pkg delete {' '.join(f'scripts.{name}' for name in scripts)} && {install}"
     files = [*filter(folder.has, ("package.json", *filter(None, [lock]), *_CONFIGURATION)), *members]
     files += [".npmrc*"] * folder.has(".npmrc")
@@ -165,7 +168,7 @@ def plan_installation(
 
 
 def _list_called_words(package: Package, commands: list[str]) -> set[str]:
-    """Return the words of the commands, and of the scripts that they name, directly or not."""
+    """Return all words in `commands` and in the package scripts that they call, transitively."""
     words: set[str] = set()
     for command in (waiting := list(commands)):
         new = set(re.findall(r"[\w:./@-]+", command)) - words
@@ -189,20 +192,23 @@ def _plan_hooks(package: Package, scripts: list[str], inputs: Inputs) -> tuple[l
                 f"the script {name} installs git hooks, so the build skips it; move its other commands to `build`"
             )
         elif rest:
-            # The rest may only prepare a developer's machine.
+            # The remaining commands may only set up a developer's machine, so tolerate their failure.
             hooks += run_step(f"({rest}) || echo 'warning: the script {name} has failed' >&2", inputs, is_trusted=False)
     return hooks, warnings
 
 
 def _may_be_for_pnpm_9(folder: Folder) -> bool:
-    """Versions 9 and 10 write the same lock file, but 10 runs only the install scripts that a project allows."""
+    """Return whether the project may expect pnpm 9, because it has no pnpm 10 build settings.
+
+    Versions 9 and 10 write the same lock file, but 10 runs only the install scripts that a project allows.
+    """
     return not any(
         _PNPM_10_SETTINGS.search(folder.read_source(name)) for name in ("package.json", "pnpm-workspace.yaml", ".npmrc")
     )
 
 
 def read_members(folder: Folder, package: Package) -> tuple[dict[str, Package], bool]:
-    """Return the packages of the workspace by the paths of their package.json, and whether these are certainly all."""
+    """Return the workspace's packages, keyed by package.json path, and whether the list is known to be complete."""
     names = find_members(folder, list_patterns(folder, package.workspaces))
     is_complete, members = names is not None, {}
     for name in (each for each in folder.walk(4) if each.endswith("/package.json")) if names is None else names:
@@ -216,7 +222,7 @@ def read_members(folder: Folder, package: Package) -> tuple[dict[str, Package], 
 
 
 def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
-    """Return the package manager, its lock file or "", and the npm package that installs it or ""."""
+    """Return (package manager, lock file, npm package that installs the manager). The last two may be ""."""
     named = re.fullmatch(r"(npm|pnpm|yarn|bun)@([0-9]+(?:\.[0-9]+){0,2}(?:-[\w.]+)?)(?:\+.*)?", package.package_manager)
     if package.package_manager and named is None:
         raise DetectionError("package.json: packageManager: expected npm, pnpm, yarn or bun, such as pnpm@10.4.1")
@@ -233,7 +239,7 @@ def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
 
 
 def pin_tool(manager: str, version: str) -> str:
-    """Return the npm package that installs a package manager. A major version means our release of it."""
+    """Return the npm package spec that installs a package manager. A bare major version maps to our pinned release."""
     name = "@yarnpkg/cli-dist" if manager == "yarn" and version.partition(".")[0] != "1" else manager
     return f"{name}@{_TOOL_VERSIONS[manager].get(version, version)}"
 

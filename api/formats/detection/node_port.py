@@ -1,4 +1,4 @@
-"""Finds the port of a Node server whose code ignores PORT."""
+"""Finds the hard-coded port of a Node server whose code ignores the PORT variable."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ _MENTION = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)([0-9]{2,5})\b", re.IG
 _LISTEN = re.compile(
     r"(?:\.listen\(\s*+(?!\{)|\b(?:listen|serve)\(\s*+\{[^{}]{0,200}?\b(?=port\b)(?:port\s*:\s*+)?)([\w.$]*)"
 )
-"""Captures the first word of the port's expression."""
+"""Matches a call that starts listening, and captures the first word of the port expression."""
 _CONSTANT = re.compile(r"(?<![\w.$])([\w$]++)(?:\s*+:\s*+number)?\s*+=\s*+([0-9]{2,5})\b")
 _READS_PORT = re.compile(r"""env\[["'`]PORT|\bPORT\b[^{}]{0,200}\}\s*+=\s*+(?:process\.)?env\b""")
 _CLIENT_PORTS = frozenset({25, 465, 587, 1025, 1433, 1883, 3306, 5432, 5672, 6379, 6543, 9092, 9200, 11211, 27017})
-"""Those of mail servers, databases and queues."""
+"""Well-known ports of mail servers, databases and queues, which the code probably connects to."""
 
 
 def find_fixed_port(folder: Folder, command: str) -> int | None:
-    """Return the port in the first file that `command` names and that has one."""
+    """Return the first hard-coded port in the source files that `command` names, or None."""
     for name in filter(is_plain_path, command.split()[1:_MAX_WORDS]):
         source = folder.read_source(name)
         if "env.PORT" not in source and (found := _choose_port(source)):
@@ -29,9 +29,9 @@ def find_fixed_port(folder: Folder, command: str) -> int | None:
 
 
 def _choose_port(source: str) -> str:
-    """The first port that the code mentions counts, unless the server evidently listens on another.
+    """Return the first port that the code mentions, unless the server clearly listens on another.
 
-    A server that follows PORT works with any number, and its existing domains lead to the first one.
+    A server that reads PORT works with any number, and its existing domains are routed to the first port.
     """
     mentioned: list[str] = _MENTION.findall(source)
     if _READS_PORT.search(source):

@@ -1,4 +1,4 @@
-"""Reads a Procfile, whose lines are ``NAME: COMMAND``."""
+"""Parses a Heroku-style Procfile, whose lines are ``NAME: COMMAND``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _MAX_PROCESSES = 50
 
 
 def read_procfile(folder: Folder) -> dict[str, str]:
-    """Return the commands by the names of their services; none without a Procfile. Raises DetectionError."""
+    """Return the Procfile's commands, keyed by service name, or {} if it is missing. Raises DetectionError."""
     processes = {}
     for number, line in enumerate(map(str.strip, folder.read_text("Procfile").split("\n")), start=1):
         if not line or line.startswith("#"):
@@ -26,7 +26,7 @@ def read_procfile(folder: Folder) -> dict[str, str]:
 
 
 def warn_of_missing_web(processes: dict[str, str], start: str) -> list[str]:
-    """Return a warning if the project has a server with the command `start`, which the Procfile leaves out."""
+    """Return a warning if the project has a server (the command `start`) that the Procfile does not run."""
     runs_it = any(each == start or re.fullmatch(r"\w+( run)? start", each) for each in processes.values())
     if not start or runs_it or not has_only_workers(processes):
         return []

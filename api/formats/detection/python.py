@@ -1,4 +1,4 @@
-"""The Dockerfile of a Python project: Django, an ASGI or WSGI application, or what its Procfile starts."""
+"""Generates the Dockerfile for a Python project: Django, an ASGI or WSGI application, or a Procfile command."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from api.formats.detection.steps import declare_arguments, install_system_packag
 _PORT = 8000
 _OUTPUTS = "site _site output build/html _build/html public dist build"
 _MODULES = ("main", "app", "wsgi", "asgi", "server", "api", "application", "run", "__init__")
-"""The usual names of the file with the application, in the order of preference."""
+"""Conventional names of the module that defines the application, in order of preference."""
 _MODULE_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_-]*/)*[A-Za-z_][A-Za-z0-9_]*\.py")
 _APPLICATION = re.compile(
     r"^([A-Za-z_][A-Za-z0-9_]*)(?::[^=\n]++)? *= *(?:\w+\.)?(FastAPI|Starlette|Litestar|Quart|Flask|create_app)\(",
@@ -67,7 +67,7 @@ class _Server(Struct, frozen=True, kw_only=True):
 
 
 def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
-    """Raises DetectionError."""
+    """Return the build recipe for a Python project. Raises DetectionError if there is nothing to start."""
     installation = plan_installation(folder, inputs)
     if inputs.build.is_static:
         stage = _describe_builder(folder, inputs, installation, [], " AS build")
@@ -109,7 +109,10 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
 def _describe_builder(
     folder: Folder, inputs: Inputs, installation: Installation, added: list[str], stage: str = ""
 ) -> Recipe:
-    """Return a recipe whose Dockerfile ends with the finished build. `added` are further requirements."""
+    """Return a recipe whose Dockerfile installs and builds the project, but does not start it.
+
+    `added` lists extra requirements to install.
+    """
     version, command = choose_version(folder, installation.max_minor), inputs.build.build_command or ""
     lines = [
         f"FROM {choose_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}{stage}",
@@ -126,7 +129,7 @@ def _describe_builder(
         f"ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:{'/opt/tools/bin:' * bool(installation.tool)}$PATH",
         *["ENV UV_PROJECT_ENVIRONMENT=/opt/venv UV_NO_SYNC=1"] * (installation.tool == "uv"),
         *installation.lines,
-        # pip leaves the version alone if another library has brought it.
+        # pip keeps the installed version if another library has already pulled it in.
         *(install_with_pip(added, inputs) if added else []),
         COPY_ALL,
         *installation.after_copy,
@@ -171,7 +174,7 @@ def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
         ):
             command = pattern.format(f"{_name_module(found[0].removeprefix(root))}:application")
             command += f" {flag} {place}" if place else ""
-    # `startproject` lists no requirements, but names its version.
+    # `startproject` generates no requirements file, but records the Django version in the settings.
     made_by = re.search(r"using Django ([0-9]+\.[0-9]+)", settings)
     has_list = folder.find(*MANIFESTS)
     warnings = []
@@ -185,7 +188,7 @@ def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
         framework="Django",
         command=command,
         needs={} if has_list else {"django": f"Django~={made_by[1]}.0" if made_by else "Django"},
-        # At the start, because the settings often need secret variables, which builds get only on request.
+        # Run this at startup, because the settings often need secret variables, which builds get only on request.
         before=f"python {manage} collectstatic --noinput" if re.search("^STATIC_ROOT", settings, re.MULTILINE) else "",
         warnings=warnings,
     )
@@ -219,7 +222,10 @@ def _find_application(folder: Folder, libraries: frozenset[str]) -> _Server:
 
 
 def _find_streamlit(folder: Folder, script: str, libraries: frozenset[str]) -> _Server | None:
-    """`script` is the file that would run otherwise. It may start Streamlit itself, or be the real application."""
+    """Return the server for a Streamlit application, or None if the project is not one.
+
+    `script` is the file that would run otherwise. It may start Streamlit itself, or be the real application.
+    """
     if script and _STARTS_STREAMLIT.search(folder.read_source(script)):
         return None
     others = (name for name in folder.walk(1) if name.endswith(".py") and not name.startswith("pages/"))

@@ -1,4 +1,4 @@
-"""The Python version, the package manager and the dependency layer of a Python project."""
+"""Chooses a Python project's version and package manager, and generates its Dockerfile's install steps."""
 
 from __future__ import annotations
 
@@ -19,21 +19,24 @@ from api.formats.detection.steps import SOURCES_WARNING, reads_only, run_step
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
 _MINORS = (13, 14, 12, 11, 10, 9, 8)
-"""Of Python 3, in the order of preference."""
+"""Supported minor versions of Python 3, in order of preference."""
 _MANAGERS = {
     "uv": (("pyproject.toml", "uv.lock"), "uv sync --frozen --inexact --no-dev --no-install-project"),
     "poetry": (("pyproject.toml", "poetry.lock"), "poetry install --only main --no-root --no-interaction --no-cache"),
     "pdm": (("pyproject.toml", "pdm.lock"), "pdm install --prod --frozen-lockfile --no-self"),
     "pipenv": (("Pipfile", "Pipfile.lock"), "pipenv install --deploy"),
 }
-"""The manifest and the lock file of each package manager, and its command."""
+"""For each package manager: its manifest and lock file, and its install command."""
 _TOOL_VERSIONS = {
     "uv": {8: "0.14.0"},
     "poetry": {10: "2.5.4", 9: "2.2.1", 8: "1.8.5"},
     "pdm": {10: "2.29.3", 9: "2.26.9", 8: "2.20.1"},
     "pipenv": {11: "2027.0.6", 10: "2026.10.3", 9: "2025.0.4", 8: "2024.4.1"},
 }
-"""By the lowest minor version of Python 3 that each supports. Pinned, so that an unchanged commit keeps building."""
+"""The release of each package manager, keyed by the lowest Python 3 minor version that it supports.
+
+They are pinned so that an unchanged commit keeps building.
+"""
 _FIRST_WHEELS: dict[str, dict[int, tuple[int, ...]]] = {
     "psycopg2-binary": {11: (2, 9, 5), 12: (2, 9, 9), 13: (2, 9, 10)},
     "numpy": {11: (1, 23, 2), 12: (1, 26), 13: (2, 1)},
@@ -41,7 +44,7 @@ _FIRST_WHEELS: dict[str, dict[int, tuple[int, ...]]] = {
     "pillow": {11: (9, 2), 12: (10,), 13: (10, 4)},
     "pydantic-core": {13: (2, 20)},
 }
-"""By minor version of Python 3: the first release of a compiled library that needs no compiler there."""
+"""For each compiled library and Python 3 minor version, the first release that ships a wheel."""
 _PIN = re.compile(r"[\w.-]++\s*+==\s*+([0-9]{1,4})\.([0-9]{1,4})\.([0-9]{1,4})\s*+(?:\\|--|\Z)")
 _UNBOUNDED = re.compile(r"[\w.-]++(?:\[[^\]]*+\])?\s*+(?:\*|>=?[^<,]*+)?")
 _CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
@@ -78,15 +81,16 @@ class _Pipfile(Struct, frozen=True):
 
 
 class Installation(Struct, frozen=True, kw_only=True):
-    """How the dependencies get into the virtual environment.
+    """The Dockerfile steps that install a Python project's dependencies into its virtual environment.
 
     Attributes:
-        libraries: the normalised names of the direct dependencies for production.
-        command: the one that `lines` run; "" if there is nothing to install.
+        libraries: the normalised names of the direct production dependencies.
+        command: the install command that `lines` run; "" if there is nothing to install.
         tool: the package that provides the package manager; "" for pip.
-        after_copy: the instructions that need the sources.
-        needs_tools: whether a dependency is compiled, or comes from git.
-        max_minor: the newest Python 3 that has wheels for the pinned libraries; None if no limit is known.
+        after_copy: the instructions that must run after the sources are copied.
+        needs_tools: whether a dependency must be compiled, or is fetched from git.
+        max_minor: the newest Python 3 minor version that has wheels for the pinned libraries; None if no limit is
+            known.
     """
 
     manager: str
@@ -107,17 +111,20 @@ def install_with_pip(arguments: Iterable[str], inputs: Inputs) -> list[str]:
 
 
 def pin_tool(manager: str, python: str) -> str:
-    """Return the requirement that installs a package manager in the image with the tag `python`."""
+    """Return the pinned pip requirement for a package manager, given the Python image's tag `python`."""
     minor = int(python.split(".")[1])
     # This extra pins PDM's own dependencies, whose newest releases have broken it.
     name = "pdm[locked]" if manager == "pdm" else manager
     version = next((version for lowest, version in _TOOL_VERSIONS[manager].items() if minor >= lowest), "")
-    # No tool has new releases for older versions of Python.
+    # Older Python versions get no new tool releases, so they need no pin.
     return f"{name}=={version}" if version else manager
 
 
 def plan_installation(folder: Folder, inputs: Inputs) -> Installation:
-    """A lock file wins over requirements.txt, which is often exported from it. Raises DetectionError."""
+    """Choose the package manager and plan the install steps. Raises DetectionError.
+
+    A lock file takes precedence over requirements.txt, which is often exported from it.
+    """
     pyproject, requirements = folder.read_toml("pyproject.toml", _PyProject), folder.find(*_REQUIREMENTS)
     poetry = pyproject.tool.poetry
     manager = next((name for name, (files, _) in _MANAGERS.items() if all(map(folder.has, files))), "")
@@ -206,7 +213,10 @@ def _needs_tools(requirement: str) -> bool:
 
 
 def _read_requirements(folder: Folder, first: str) -> tuple[list[str], list[str], bool]:
-    """Return the files that `first` includes with itself, their requirements, and whether they need other files."""
+    """Parse the requirements file `first` and the files that it includes.
+
+    Returns all these file names, their requirements, and whether any requirement refers to local files.
+    """
     files, requirements, is_local = [first], [], False
     for name in files:
         for line in (each.partition(" #")[0].strip() for each in folder.read_text(name).split("\n")):
@@ -263,7 +273,7 @@ def choose_version(folder: Folder, max_minor: int | None) -> str:
 
 
 def _matches(version: tuple[int, ...], clause: re.Match[str]) -> bool:
-    """Compare with one clause of PEP 440, or of Poetry's ``^`` and ``~``."""
+    """Return whether `version` satisfies one clause of PEP 440, or of Poetry's ``^`` and ``~``."""
     sign, given = clause[1], tuple(int(part) for part in clause.group(2, 3, 4) if part)
     if sign in _ORDER:
         return bool(_ORDER[sign](version, given))

@@ -1,4 +1,4 @@
-"""The result of a detector, and the parts that all generated Dockerfiles share."""
+"""The build recipe that detection produces for an application, and helpers for generating Dockerfiles."""
 
 from __future__ import annotations
 
@@ -28,25 +28,25 @@ IGNORED = """\
 /.next
 /.nuxt
 """
-"""What stays out of the context of a generated Dockerfile, besides the patterns in ``.dockerignore``."""
+"""Patterns excluded from a generated Dockerfile's build context, in addition to those in ``.dockerignore``."""
 OWNER = "1000:1000"
-"""Numeric, so that the base image needs no such account."""
+"""The user and group that the application runs as. Numeric, so that the base image needs no such account."""
 COPY_ALL = f"COPY --chown={OWNER} . ."
 _MAX_COMMAND_CHARS = 128 * 1024
-"""Linux starts no program with a longer argument."""
+"""Linux's limit on the length of one program argument."""
 _PLAIN_PATH = re.compile(r"[\w@.][\w@.+ /-]*")
 _PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)([0-9]{2,5})\b")
 
 
 class Inputs(Struct, frozen=True, kw_only=True):
-    """What a detector gets besides the files.
+    """The inputs to build detection, apart from the project's files.
 
     Attributes:
-        processes: the commands in the Procfile, by name.
-        arguments: the names of the variables that a build step gets.
-        secrets: the names of the build secrets, which the install step gets, too.
-        build: the stack's build settings. Its start command is in `processes`.
-        set_command: the command line that changes them, without its flags.
+        processes: the Procfile's commands, keyed by process name.
+        arguments: the names of the variables that the build step receives.
+        secrets: the names of the build secrets, which the install step also receives.
+        build: the stack's build settings. Their start command is included in `processes`.
+        set_command: the CLI command for changing the build settings, without flags.
     """
 
     images: BuildSettings
@@ -57,20 +57,21 @@ class Inputs(Struct, frozen=True, kw_only=True):
     set_command: str = "hivemind set web"
 
     def advise(self, flags: str) -> str:
-        """Return the quoted command line that changes a build setting, for a message."""
+        """Format the CLI command that changes a build setting with `flags`, in backticks, for use in a message."""
         return f"`{self.set_command} {flags}`"
 
 
 class Recipe(Struct, frozen=True, kw_only=True):
-    """How an application is built.
+    """How to build and start an application.
 
     Attributes:
-        summary: for users, such as ``Node 24 with pnpm``.
-        dockerfile: the generated one; "" if the folder has its own.
-        arguments: the variables that the Dockerfile declares.
-        starts_web: whether the image's command is the web process. Otherwise, the Procfile names the processes.
+        summary: a human-readable description, such as ``Node 24 with pnpm``.
+        dockerfile: the generated Dockerfile; "" if the folder has its own.
+        arguments: the build arguments that the Dockerfile declares.
+        starts_web: whether the image's command is the web process. Otherwise, the Procfile defines the processes.
         secrets: the build secrets that the Dockerfile mounts.
-        install_command, build_command, start_command, output_folder: as detected or set; None if the method has none.
+        install_command, build_command, start_command, output_folder: the detected or configured values; None if the
+            method has none.
     """
 
     method: Method
@@ -87,20 +88,23 @@ class Recipe(Struct, frozen=True, kw_only=True):
     output_folder: str | None = None
 
     def describe_build(self) -> StackBuild:
-        """Return the values that build settings can correct. Long commands are shortened."""
+        """Return the recipe's values that build settings can override. Long commands are truncated."""
         names = ("install_command", "build_command", "start_command", "output_folder")
         texts: dict[str, Any] = {name: text[:4000] for name in names if (text := getattr(self, name)) is not None}
         return StackBuild(build_method=self.method, **texts)
 
 
 def choose_image(template: str, version: str, *, needs_tools: bool = False) -> str:
-    """Slim images lack a compiler, git and OpenSSL's library. Each has a full variant without that suffix."""
+    """Return the base image for `version`, using the full variant instead of the slim one if `needs_tools`.
+
+    Slim images lack a compiler, git and the OpenSSL library.
+    """
     image = template.replace("{version}", version)
     return image.removesuffix("-slim") if needs_tools else image
 
 
 def switch_user(*folders: str) -> list[str]:
-    """Return the instructions after which steps run in /app without root. The user also owns `folders`."""
+    """Return the instructions that switch to a non-root user in /app. That user also owns `folders`."""
     owned = " ".join(("/app", "/home/app", *folders))
     return [
         f"RUN mkdir -p {owned} && chown {OWNER} {owned}",
@@ -120,12 +124,12 @@ def copy_files(names: Iterable[str], folders: Iterable[str] = ()) -> Iterator[st
 
 
 def is_plain_path(name: str) -> bool:
-    """Return whether `name` is below the folder, and means itself in a COPY instruction."""
+    """Return whether `name` stays inside the folder and has no characters that COPY treats specially."""
     return bool(_PLAIN_PATH.fullmatch(name)) and ".." not in name.split("/")
 
 
 def make_command(script: str) -> list[str]:
-    """Return the arguments that run a shell command. A single program replaces the shell, so that it gets signals.
+    """Return the argv that runs a shell command. A single program is run with `exec`, so that it gets signals.
 
     Raises DetectionError.
     """
@@ -137,7 +141,7 @@ def make_command(script: str) -> list[str]:
 
 
 def finish(summary: str, lines: Iterable[str], port: int, command: list[str] | None) -> str:
-    """Return the text of a Dockerfile."""
+    """Assemble a Dockerfile from `lines`, adding the header, the port and the start command."""
     start = [] if command is None else [f"CMD {json.dumps(command)}"]
     return "\n".join([f"{MARKER}: {summary}", *lines, f"ENV PORT={port}", f"EXPOSE {port}", *start, ""])
 
@@ -153,7 +157,7 @@ def find_port_flag(command: str) -> int | None:
 
 
 def join_names(names: Collection[str], limit: int = 5) -> str:
-    """Return the first names for a message."""
+    """Join the first `limit` names for a message, and say how many more there are."""
     shown = ", ".join(name if name.isprintable() else repr(name) for name in islice(names, limit))
     return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown
 

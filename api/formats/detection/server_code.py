@@ -1,4 +1,4 @@
-"""Finds server code among the files of a static site, where nginx would publish its source and its passwords."""
+"""Finds server-side code among a static site's files, so that nginx does not publish its source and passwords."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ _MAX_LINE_CHARS = 2000
 
 
 class ServerCode(Struct, frozen=True, kw_only=True):
-    """What a static site must omit. Paths are relative to the site.
+    """The server-side files that a static site must omit. Paths are relative to the site's root.
 
     Attributes:
-        paths: the folders of servers, and Node servers elsewhere.
-        sources: the other files that match `patterns`.
-        patterns: file names in server languages.
-        is_complete: whether all file names were seen.
+        paths: the folders of server projects, and Node server scripts outside such folders.
+        sources: the remaining files that match `patterns`.
+        patterns: glob patterns for files in server-side languages.
+        is_complete: whether the search saw all file names.
     """
 
     paths: list[str]
@@ -56,13 +56,13 @@ class ServerCode(Struct, frozen=True, kw_only=True):
 
 
 def is_node_server(source: str) -> bool:
-    """Return whether the text is that of a server. Bundles for browsers may contain the same words."""
+    """Return whether `source` is a Node server. Minified browser bundles with the same keywords do not count."""
     has_server = _SERVES_ITSELF.search(source) or (_IMPORTS_SERVER.search(source) and _LISTENS.search(source))
     return bool(has_server) and max(map(len, source.split("\n"))) <= _MAX_LINE_CHARS
 
 
 def find_server_code(folder: Folder, root: str) -> ServerCode:
-    """Search the folder `root` at any depth. Raises DetectionError and OSError."""
+    """Search the folder `root` recursively for server-side code. Raises DetectionError and OSError."""
     names, is_complete = list_site_files(folder, root)
 
     def read_all(*endings: str) -> Iterator[tuple[str, str]]:
@@ -77,7 +77,7 @@ def find_server_code(folder: Folder, root: str) -> ServerCode:
             projects.add(posixpath.dirname(name))
     projects.discard("")
 
-    # Libraries for browsers have such manifests, too. A folder that the site uses loses only its server files.
+    # Browser libraries have such manifests too. If the site links into a folder, omit only its server files.
     used = {posixpath.dirname(name) for name in names if name.endswith("/index.html")}
     runs_python = _PYTHON_IN_BROWSER.search(folder.read_source("index.html")) is not None
     if servers or projects or any(name.endswith(".py") for name in names):
@@ -99,7 +99,7 @@ def find_server_code(folder: Folder, root: str) -> ServerCode:
 
 
 def _is_server_script(name: str, source: str) -> bool:
-    # Hosting platforms run the files in these folders as functions.
+    # Hosting platforms run the files in these folders as serverless functions.
     is_function = name.startswith(("api/", "functions/", "netlify/")) and _FUNCTION.search(source) is not None
     return is_function or is_node_server(source)
 
@@ -109,13 +109,13 @@ def _list_parents(name: str) -> list[str]:
 
 
 def _list_entered(page: str, link: str) -> set[str]:
-    """Return the target of a page's link, and its folders, except for those that contain the page."""
+    """Return a link's target and the target's parent folders, except the folders that contain the page."""
     target = posixpath.normpath(posixpath.join("/", posixpath.dirname(page), link)).lstrip("/")
     return {target, *_list_parents(target)}.difference(_list_parents(page))
 
 
 def list_site_files(folder: Folder, root: str) -> tuple[list[str], bool]:
-    """Return the files that nginx could serve, shallow ones first, and whether these are all."""
+    """List the files that nginx could serve, breadth first, and say whether the list is complete."""
     if not folder.is_inside(root):
         return [], not folder.has(root)
     names, waiting, ignored = list[str](), [""], folder.read_ignore_rules()

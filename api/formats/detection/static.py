@@ -1,4 +1,4 @@
-"""The Dockerfile of a static site, which nginx serves without root."""
+"""Generates the Dockerfile for a static site, which nginx serves as a non-root user."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from api.formats.detection.server_code import ServerCode, find_server_code, list
 
 PORT = 8080
 ROOTS = (".", "public", "dist", "build", "_site", "site", "www", "html", "docs")
-"""Where the index.html of a site without a build step may be."""
+"""The folders to search for the index.html of a site without a build step."""
 COMMAND = [
     "sh",
     "-c",
@@ -31,7 +31,7 @@ _SITE_FILE = re.compile(
 )
 _NO_CODE = ServerCode(paths=[], sources=[], patterns=[], is_complete=True)
 _MAX_REMOVED_CHARS = 50_000
-"""A line of a Dockerfile has at most 64 KiB."""
+"""Limit for the removal command, since a Dockerfile line may have at most 64 KiB."""
 _CONFIGURATION = r"""daemon off; pid /tmp/nginx.pid; error_log stderr; events {}
 http {
   include /etc/nginx/mime.types; types { text/javascript mjs; } default_type application/octet-stream;
@@ -49,7 +49,7 @@ http {
 
 
 def find_root(folder: Folder) -> str:
-    """Return the folder with the site's start page, or ""."""
+    """Return the folder that contains the site's index page, or ""."""
     return next((root for root in ROOTS if _has_index(folder, root)), "")
 
 
@@ -81,7 +81,7 @@ def _list_pages(folder: Folder, root: str) -> Iterator[str]:
 
 
 def choose_root(folder: Folder, inputs: Inputs) -> str:
-    """Return the folder of a site that the settings ask for, and that has no build step. Raises DetectionError."""
+    """Return the site's folder when the settings request a static site without a build step. Raises DetectionError."""
     if (chosen := inputs.build.output_folder) is None:
         root, place = find_root(folder) or ("." if any(_list_pages(folder, ".")) else ""), "the usual folders"
     else:
@@ -98,7 +98,7 @@ def choose_root(folder: Folder, inputs: Inputs) -> str:
 
 
 def describe_site(folder: Folder, root: str, inputs: Inputs) -> Recipe:
-    """Raises DetectionError and OSError."""
+    """Return the recipe that serves the folder `root` without a build step. Raises DetectionError and OSError."""
     summary = "static site" if root == "." else f"static site in {root}/"
     lines = make_server_stage(inputs, f"{root} /srv/site", is_single_page=False)
     code = _find_omitted(folder, root, inputs)
@@ -129,12 +129,12 @@ def _warn_of_missing_index(folder: Folder, root: str, inputs: Inputs) -> list[st
 def describe_built_site(
     folder: Folder, inputs: Inputs, builder: Recipe, outputs: str, root: str, *, is_single_page: bool
 ) -> Recipe:
-    """Return the recipe that serves the output of a build. Raises DetectionError and OSError.
+    """Return the recipe that builds a static site and serves the output. Raises DetectionError and OSError.
 
     Args:
-        builder: its `dockerfile` is the stage `build`, which leaves its output in /app.
-        outputs: shell patterns for the folders in which the site may be. The setting replaces them.
-        root: the folder that the build copies into the site.
+        builder: a recipe whose `dockerfile` is the stage `build`, which leaves its output in /app.
+        outputs: shell patterns for the folders that may contain the site. The output folder setting overrides them.
+        root: the source folder that the build copies into the site.
     """
     if (chosen := inputs.build.output_folder) is not None:
         outputs = posixpath.normpath(chosen)
@@ -169,7 +169,7 @@ def _find_omitted(folder: Folder, root: str, inputs: Inputs) -> ServerCode:
 
 
 def _remove_paths(code: ServerCode, site: str, inputs: Inputs) -> list[str]:
-    """Return the instruction that deletes the servers in the folder `site` of an image. Raises DetectionError."""
+    """Return the instruction that deletes server code from the image's folder `site`. Raises DetectionError."""
     command = json.dumps(["rm", "-rf", *(f"{site}/{path}" for path in code.paths)])
     if len(command) > _MAX_REMOVED_CHARS:
         raise DetectionError(
@@ -180,7 +180,7 @@ def _remove_paths(code: ServerCode, site: str, inputs: Inputs) -> list[str]:
 
 
 def _remove_sources(code: ServerCode, site: str) -> str:
-    """Return the shell command that deletes and reports the files in server languages, also those that a build made."""
+    """Return a shell command that reports and deletes files in server-side languages, including generated ones."""
     names = " -o ".join(f"-iname '{pattern}'" for pattern in code.patterns)
     return f"find {site} -type f \\( {names} \\) -exec echo warning: omitted server code: {{}} + -exec rm -f {{}} +"
 
@@ -193,7 +193,10 @@ def _warn_of_server_code(code: ServerCode, root: str, inputs: Inputs) -> tuple[s
 
 
 def make_server_stage(inputs: Inputs, copied: str, *, is_single_page: bool) -> list[str]:
-    """`copied`: the arguments of COPY. A single-page application gets its index.html for unknown paths."""
+    """Return the Dockerfile stage in which nginx serves the site.
+
+    `copied` holds the arguments of COPY. A single-page application serves its index.html for unknown paths.
+    """
     text = _CONFIGURATION.replace("FALLBACK", "/index.html" if is_single_page else "=404")
     quoted = " \\\n  ".join(map(shlex.quote, text.split("\n")))
     return [

@@ -1,8 +1,8 @@
-"""The Dockerfile instructions that run the install and build commands, and that install system packages.
+"""Generates the Dockerfile instructions for install commands, build commands and system packages.
 
-Commands from settings are written in JSON form, so that no text in them can become an instruction. Build secrets are
-mounted as files and exported only to the step's shell, so they reach no layer. BuildKit's cache ignores their values,
-so an argument with their keyed digest precedes each step that gets them.
+Commands from the stack's settings are written in JSON form, so that their text cannot inject an instruction. Build
+secrets are mounted as files and exported only to the step's shell, so they end up in no layer. BuildKit's cache ignores
+the values of secrets, so each step that uses them is preceded by a build argument with their keyed digest.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ def quote_script(script: str) -> str:
 
 
 def run_step(command: str, inputs: Inputs, *, is_trusted: bool = True) -> list[str]:
-    """Return the instructions that run a shell command with the build secrets; none for an empty command.
+    """Return the instructions that run a shell command with the build secrets, or [] for an empty command.
 
-    `is_trusted`: whether the detector has written the command, which then needs no quoting.
+    `is_trusted` says that Hivemind generated the command, so it needs no quoting.
     """
     if not command.strip():
         return []
@@ -41,9 +41,9 @@ def run_step(command: str, inputs: Inputs, *, is_trusted: bool = True) -> list[s
 
 
 def declare_arguments(inputs: Inputs) -> list[str]:
-    """Return the instructions that give the later steps the plain variables.
+    """Return the ARG instructions that pass the non-secret variables to later steps.
 
-    They follow the installation, so that a new value reinstalls nothing.
+    They come after the install step, so that a changed value does not reinstall the dependencies.
     """
     return [f"ARG {name}" for name in sorted(inputs.arguments)]
 

@@ -1,4 +1,4 @@
-"""Finds the build method that a stack was deployed with."""
+"""Looks up the method (compose, Helm, Kubernetes or Dockerfile) that a stack was deployed with."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from consensus.store.state import State
 
 
 class StoredMethods:
-    """The build methods of a stack's deploys. Methods may block, and raise SecretUnavailable."""
+    """Looks up the build methods of a stack's past deploys. Calls may block and raise SecretUnavailable."""
 
     def __init__(self, state: State, stack: str, settings: StackSettings, open_secret: OpenSecret) -> None:
         self._state, self._stack, self._open_secret = state, stack, open_secret
         self._added = settings.added_services
 
     def find_current(self) -> BuildMethod:
-        """Return the method that a push must keep; "" if the stack's files have never worked."""
+        """Return the method that a push must keep, or "" if the stack's files have never deployed successfully."""
         members = {
             short(spec.name): spec
             for kind, spec in list_members(self._state, self._stack)
@@ -40,7 +40,7 @@ class StoredMethods:
             return rendering.source.method
         if any(spec.labels.get(RELEASE_LABEL) == self._stack for spec in members.values()):
             return "helm"
-        # Only compose projects have networks. Their files may have been too large to store.
+        # Only compose projects have networks. Check that first, since the files may have been too large to store.
         if not any(getattr(spec, "networks", ()) for spec in members.values()):
             return "kubernetes"
         files = find_files_secret(self._state, self._stack)
@@ -62,9 +62,12 @@ class StoredMethods:
         return found + [(row.source.commit, row.objects) for row in reversed(rows)]
 
     def _has_worked(self, names: Collection[str]) -> bool:
-        """A first deploy that has failed is not rolled back, so a part of it may serve a domain."""
+        """Return whether the stack has ever deployed successfully, or currently serves a domain.
+
+        A failed first deploy is not rolled back, so part of it may be serving.
+        """
         state, stack = self._state, self._stack
-        # Versions before 0.6.0 have recorded no results.
+        # Versions before 0.6.0 recorded no deploy results.
         if not list_deploys(state, stack):
             return True
         if any(name not in self._added for _, each in self._list_successes() for name in (*each.apps, *each.jobs)):
@@ -73,7 +76,10 @@ class StoredMethods:
         return any(app.spec.routes and any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
 
     def _import_from_files(self, version: int) -> BuildMethod:
-        """Versions before 0.8.0 stored no method, but the generated compose file of a build has a marker."""
+        """Infer the method from a version of the stored files, for deploys before 0.8.0, which stored no method.
+
+        A compose file that was generated for a build starts with a marker.
+        """
         files = find_files_secret(self._state, self._stack)
         if files is None or version not in files.versions:
             return ""

@@ -18,7 +18,10 @@ _MAX_MEMBERS = 1000
 
 
 def list_patterns(folder: Folder, declared: Any) -> list[Any]:
-    """Return the patterns of the workspace; none for a single package. `declared`: `workspaces` of package.json."""
+    """Return the workspace's package patterns, or [] if the project is a single package.
+
+    `declared` is the `workspaces` field of package.json.
+    """
     try:
         of_pnpm = go_yaml.load(folder.read_text("pnpm-workspace.yaml"))
     except (yaml.YAMLError, ValueError) as error:
@@ -33,7 +36,7 @@ def get_patterns(declared: Any) -> list[Any]:
 
 
 def find_members(folder: Folder, patterns: list[Any]) -> list[str] | None:
-    """Return the package.json files that match and reach the build; None if the list might be incomplete.
+    """Return the package.json files in the build context that match `patterns`, or None if some might be missed.
 
     Exclusions are not applied, because copying a further package.json is harmless. Raises DetectionError and OSError.
     """

@@ -2,14 +2,14 @@
 
 charts/          fetches charts and renders them to Kubernetes objects, as ``helm template`` does
 changes.py       executes a release change: pre-hooks, objects, then post-hooks
-decrypted.py     the objects of a release that decrypted values turn into secrets
-hiding.py        hides the values of a release's Secrets in responses
-masking.py       masks known secrets in texts and documents
-hooks.py         the hooks of a chart, and the order in which they run
-keeping.py       objects that outlive a release
-releases.py      releases and their revisions, each release stored as a secret
+decrypted.py     stores the objects that contain decrypted values as secrets
+hiding.py        redacts the values of a release's Secrets in API responses
+masking.py       masks known secrets in strings and documents
+hooks.py         a chart's hooks, and the order in which they run
+keeping.py       objects that are kept when a release is deleted
+releases.py      releases and their revisions; each release is stored as a secret
 repositories.py  chart repositories
-secrets.py       secrets that hold repositories and releases, as Helm stores its releases in Kubernetes
-sources.py       finds the chart that a request names, and renders it
-waiting.py       waits for the jobs of hooks, and for the apps of a release
+secrets.py       the secrets that store repositories and releases, as Helm does in Kubernetes
+sources.py       finds and renders the chart that a request names
+waiting.py       waits for hook jobs, and for a release's apps
 """

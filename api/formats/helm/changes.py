@@ -1,8 +1,9 @@
-"""Carries out a change of a release: the hooks before it, its objects, and the hooks after it.
+"""Executes a Helm install, upgrade, rollback, delete or test: pre-hooks, objects, then post-hooks.
 
-Each step is one change of the replicated state, which also says how far the release is. A change without hooks has a
-single step, so all of it is done, or nothing. Hooks may take minutes, so the node that got the request goes on
-without the client. If it stops, the release counts as failed, and the next upgrade begins anew.
+Each step is one atomic change to the replicated state, which also records the release's progress. A change without
+hooks has a single step, so it is all or nothing. Hooks may take minutes, so the node that received the request
+continues in the background without the client. If that node stops, the release counts as failed, and the next upgrade
+starts over.
 """
 
 from __future__ import annotations
@@ -81,16 +82,16 @@ W = TypeVar("W", bound=WorkloadSpec)
 _RETRY_S = 1.0
 _DATA = ("ConfigMap", "Secret")
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
-"""The tables of data by its kind in plans."""
+"""Maps the kinds of data in a deploy plan to their state tables."""
 
 
 class Options(Struct, frozen=True, kw_only=True):
-    """How a change is made.
+    """Options for a change to a release.
 
     Attributes:
-        hooks: whether hooks run.
-        hook_timeout_s: how long each of them may take.
-        wait: whether the hooks after the change wait until the apps are ready.
+        hooks: whether to run hooks.
+        hook_timeout_s: the timeout for each hook.
+        wait: whether to wait until the apps are ready before running the post-hooks.
     """
 
     hooks: bool = True
@@ -99,15 +100,15 @@ class Options(Struct, frozen=True, kw_only=True):
 
 
 class Change:
-    """One change of a release.
+    """One install, upgrade, rollback, delete or test of a release.
 
     Attributes:
-        number: that of the revision that it installs, or of the present one.
-        objects: what became of the release's objects.
-        warnings: what they do otherwise than on Kubernetes.
+        number: the number of the revision being installed, or else of the current revision.
+        objects: the outcome for each of the release's objects.
+        warnings: ways in which the objects behave differently than on Kubernetes.
         error: why the change failed.
         begun: set when the first step is done.
-        done: set when it has ended.
+        done: set when the change has ended.
     """
 
     def __init__(
@@ -121,9 +122,10 @@ class Change:
         options: Options,
         unwanted: Sequence[Revision] = (),
     ) -> None:
-        """Prepare a change of a release.
+        """Prepare a change to a release.
 
-        `event`: install, upgrade, rollback, delete or test. `unwanted`: the revisions whose objects are deleted.
+        `event` is install, upgrade, rollback, delete or test. `unwanted` lists the revisions whose objects are to be
+        deleted.
         """
         self.objects: list[DeployedObject] = []
         self.warnings: list[str] = []
@@ -151,11 +153,11 @@ class Change:
 
     @property
     def is_long(self) -> bool:
-        """Whether it has several steps, and must go on without its client."""
+        """Whether the change has hooks, and so takes several steps and must continue without its client."""
         return bool(self._hooks_before or self._hooks_after)
 
     def check(self) -> None:
-        """Refuse what cannot be done, before the first step. Raises ApiError."""
+        """Validate the change before its first step. Raises ApiError if it is invalid or another is in progress."""
         if self._before is not None and is_under_way(self._call.state, self._present):
             node = self._present.node.partition("/")[0]
             raise Conflict(f"release {self.name!r}: another change ({self._present.change}) is in progress on {node}")
@@ -182,13 +184,13 @@ class Change:
             self.warnings.append(f"restore {restore.number} of namespace {self.namespace} may replace this change")
 
     async def plan(self) -> None:
-        """Set `objects` to what would become of them. Raises ApiError."""
+        """Do a dry run, and set `objects` to the changes that would be made. Raises ApiError."""
         for group in (*self._hooks_before, *self._hooks_after):
             await self._rehearse_hooks(group)
         self.objects = (await self._rehearse_objects()).objects
 
     async def check_rights(self) -> None:
-        """Raise PermissionDenied or UnresolvedReference if a later step would, so that no change stops halfway."""
+        """Dry-run the later steps, and raise any PermissionDenied or UnresolvedReference now instead of halfway."""
         rehearsals = [partial(self._rehearse_hooks, group) for group in (*self._hooks_before[1:], *self._hooks_after)]
         if self._installs and self._hooks_before:
             rehearsals.append(partial(self._rehearse_objects))
@@ -215,7 +217,7 @@ class Change:
         return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
-        """Do all steps. Sets `error` instead of raising."""
+        """Run all steps. On failure, set `error` instead of raising."""
         try:
             await self._run()
         except HookFailed as failure:
@@ -247,7 +249,7 @@ class Change:
             finished = await self._run_hooks(self._hooks_after)
         except HookFailed as failure:
             if self._event == "delete":
-                # As in Helm, the release is gone, but not the job with its log.
+                # As in Helm, delete the release but keep the failed job and its log.
                 await self._finish([], kept=failure.hook)
             raise
         await self._finish(finished)
@@ -255,7 +257,7 @@ class Change:
     # -- steps
 
     async def _run_hooks(self, groups: Iterable[Sequence[Hook]]) -> list[Hook]:
-        """Create the hooks one group after the other, and wait for their jobs. Returns those that succeeded.
+        """Create the hooks group by group, waiting for each group's job, and return the hooks that succeeded.
 
         Raises HookFailed.
         """
@@ -287,14 +289,17 @@ class Change:
         return done
 
     def _find_run_timeout_s(self) -> float:
-        """Return the timeout of the pipeline whose run makes this change, which has no flag for slow hooks; else 0."""
+        """Return the pipeline's timeout if a pipeline run makes this change, or else 0.
+
+        A pipeline has no flag for extending the hook timeout.
+        """
         pipeline = None if self._call.identity.run is None else find_stack_pipeline(self._call.state, self.namespace)
         return 0.0 if pipeline is None else duration_s(pipeline.spec.run_config.timeout)
 
     _succeeded: Sequence[Hook] = ()
     """The hooks that had succeeded when one failed."""
     _is_removed = False
-    """Whether the apps are deleted already."""
+    """Whether the release's apps have already been deleted."""
 
     async def _change_objects(self, finished: Sequence[Hook]) -> None:
         """Create, update and delete the objects of the release."""
@@ -325,9 +330,9 @@ class Change:
         await self._run_step(progress, install)
 
     async def _finish(self, finished: Sequence[Hook], kept: Hook | None = None) -> None:
-        """Take the last step after hooks: remove those that are not to be kept, and end the change.
+        """Run the final step: delete the hooks that are not to be kept, and record the change as finished.
 
-        `kept`: a failed hook of a deleted release.
+        `kept` is a failed hook to keep when the release is deleted.
         """
         progress = self._make_final_progress()
 
@@ -342,7 +347,7 @@ class Change:
         await self._run_step(progress, end)
 
     async def _fail(self, message: str, hook: Hook | None = None) -> None:
-        """End the change as failed. The objects stay as they are."""
+        """Record the change as failed. The objects are not rolled back."""
         progress = replace(self._present if not self._installs else self._make_pending_progress(""), change="", node="")
         progress = replace(progress, message=message, status="failed" if self._is_removed else progress.status)
 
@@ -361,7 +366,7 @@ class Change:
             log.info("helm_failure_not_stored", release=self.name, namespace=self.namespace, reason=error.message)
 
     async def _run_step(self, progress: Progress, work: Callable[[Call], Awaitable[None]]) -> None:
-        """Do `work`, which also stores `progress`. After the first step, waits while the cluster cannot commit.
+        """Run one step, `work`, which also stores `progress`. After the first step, retry while commits are impossible.
 
         Raises ApiError.
         """
@@ -374,7 +379,7 @@ class Change:
             else:
                 self.begun.set()
                 return
-            # A first step whose outcome is unknown may have been done. Then nothing else would finish the change.
+            # A first step that timed out may have committed. In that case nothing else would finish the change.
             goes_on = goes_on or (self.is_long and isinstance(problem, Timeout))
             if not (goes_on and self._is_stored(progress)):
                 if isinstance(problem, PreconditionFailed):
@@ -391,7 +396,7 @@ class Change:
         return self._event == "delete" if secret is None else read_progress(secret) == progress
 
     def _make_next_call(self) -> Call:
-        """Return the call for the next step, which is refused if another change came first."""
+        """Return the request context for the next step, guarded so that it fails if another change came first."""
         secret = self._find_secret(self._call.state) if self.begun.is_set() else self._before
         if secret is None:
             if self.begun.is_set():
@@ -402,13 +407,13 @@ class Change:
             raise Conflict(f"release {self.name!r} was changed by another request meanwhile")
         return self._call.add_guard(Guard("secrets", secret.name, digest_row(secret)), is_first=not self.begun.is_set())
 
-    # -- what the steps consist of
+    # -- helpers for the steps
 
     def _find_secret(self, state: State) -> Secret | None:
         return find_release_secret(state, self.namespace, self.name)
 
     def _make_pending_progress(self, at: str) -> Progress:
-        """Return the progress of a change that is not over. If the node stops, the message is what remains of it."""
+        """Return the progress record for an unfinished change. Its message is what users see if this node stops."""
         node = self._node.partition("/")[0]
         message = f"node {node} stopped during the {self._event}, at {at}"
         if self._installs:
@@ -446,7 +451,7 @@ class Change:
         return marks if secret is None else {**marks, f"release {self.name}": plan_deletion(secret)}
 
     def _list_kept(self) -> Wanted:
-        """Return what stays when the release is deleted."""
+        """Return the objects that are kept when the release is deleted."""
         return self._translate(list_objects_to_keep(self._unwanted))
 
     def _translate_to_deploy(self, documents: Sequence[Document]) -> Wanted:
@@ -459,13 +464,13 @@ class Change:
         if existing is None:
             existing = list_existing_contents(self._call.state, self.namespace)
         wanted = translate_manifests(documents, self.namespace, existing).set_owner(self._owner)
-        # Also in a rollback by hand, or the apps would leave their stack.
+        # This also applies to a manual rollback, which would otherwise remove the apps from their stack.
         if self.name == self.namespace and find_stack_pipeline(self._call.state, self.name) is not None:
             wanted = wanted.add_labels({LABEL: self.namespace})
         return wanted.label_contents({OWNER: self.name})
 
     def _list_objects(self) -> Wanted:
-        """Return what the revision installs, without its hooks."""
+        """Return the objects that the revision installs, excluding hooks."""
         kept = self._translate(self.revision.kept)
         kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
         spared = frozenset((kind, name) for kind, names in kinds.items() for name in names)
@@ -479,7 +484,7 @@ class Change:
         return self._translate([]) if release is None else select_own_part(self._call.state, release, wanted)
 
     def _warn_of_replaced(self, before: State) -> Iterator[str]:
-        """Return warnings about the secrets and config files of others to which the change has given a new version."""
+        """Warn about each secret or config file that the change updated but that does not belong to this release."""
         release = self._find_secret(before)
         for each in self.objects:
             if each.change == "update" and (table := _TABLES.get(each.kind)):
@@ -500,8 +505,10 @@ class Change:
         return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
 
     async def _list_unwanted(self, *, with_data: bool, kept: Hook | None = None) -> list[Wanted]:
-        """Return what is deleted with the release, except objects that outlive it, and the job of `kept` and its
-        data."""
+        """Return the objects to delete with the release.
+
+        This excludes objects that outlive the release, and the job of the hook `kept` with its data.
+        """
         unwanted = [self._list_owned()]
         for revision in self._unwanted:
             whole = self._translate(revision.objects)
@@ -537,9 +544,9 @@ class Change:
     def _plan_hook_deletion(
         self, hooks: Sequence[Hook], policy: str, wanted: Wanted | None = None
     ) -> dict[str, Operation]:
-        """Delete those of `hooks` that have the policy, but no data that something else uses.
+        """Plan the deletion of the `hooks` that have the delete policy `policy`, keeping data that is still in use.
 
-        `wanted`: what the same step creates.
+        `wanted` holds the objects that the same step creates.
         """
         chosen = [hook.document for hook in hooks if policy in hook.policies]
         state = self._call.state

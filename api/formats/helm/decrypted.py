@@ -1,4 +1,4 @@
-"""The objects of a release that decrypted values turn into secrets. Pure."""
+"""Handles Helm release objects that are stored as secrets because they contain decrypted values. Pure."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from consensus.queries.data_uses import list_data_mounts
 def translate_step(
     revision: Revision, documents: Sequence[Document], translate: Callable[[Sequence[Document]], Wanted]
 ) -> Wanted:
-    """Return the objects of one step, with the ConfigMaps of other steps that they use and that have decrypted values.
+    """Translate one step's objects, plus any ConfigMaps with decrypted values that they use from other steps.
 
-    Those keys are stored as secrets, so a hook would not find them among the config files of the namespace.
+    Such ConfigMap keys are stored as secrets, so a hook would not find them among the namespace's config files.
     """
 
     def map_config_maps(objects: Sequence[Document]) -> dict[str, Document]:

@@ -1,4 +1,4 @@
-"""Hides the values of a release's Secrets in answers."""
+"""Redacts the values of a Helm release's Secrets in API responses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _FIELDS = ("data", "stringData")
 
 
 def _list_values(document: Document) -> Iterator[tuple[str, str, str]]:
-    """Yield field, key and plain value for each entry of a Secret; nothing for other objects."""
+    """Yield (field, key, decoded value) for each entry of a Secret, and nothing for other kinds of object."""
     for field in _FIELDS if document.get("kind") == "Secret" else ():
         entries = document.get(field)
         for key, value in entries.items() if isinstance(entries, dict) else ():
@@ -35,19 +35,19 @@ def find_secret_values(objects: Iterable[Document]) -> set[str]:
 
 
 def find_generated(objects: Iterable[Document], values: Any) -> set[str]:
-    """Return the plain values of Secrets that are not among the `values` that the client has sent."""
+    """Return the Secret values that the chart generated, meaning those not among the client's `values`."""
     secrets = find_secret_values(objects)
     return secrets - select_contained(secrets, values)
 
 
 def select_contained(secrets: Iterable[str], values: Any) -> set[str]:
-    """Return those of `secrets` that occur in `values`."""
+    """Return the `secrets` that occur anywhere in `values`."""
     text = json.dumps(values)
     return {each for each in secrets if json.dumps(each)[1:-1] in text}
 
 
 def hide_in_object(document: Document, secrets: Collection[str]) -> dict[str, Any]:
-    """Return `document` with a checksum for each of `secrets` in it, by which `hivemind helm diff` notices a change."""
+    """Replace each of `secrets` in a Secret with a checksum, so that `hivemind helm diff` can still see changes."""
     shown: dict[str, Any] = dict(document)
     for field, key, plain in _list_values(document):
         if plain in secrets:
@@ -57,8 +57,10 @@ def hide_in_object(document: Document, secrets: Collection[str]) -> dict[str, An
 
 
 def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
-    """Return `values` with `HIDDEN` for each text that is one of `secrets`, or a part of one, as a password is of a
-    URL."""
+    """Replace with `HIDDEN` each string in `values` that equals a secret or is part of one.
+
+    For example, a password may be part of a secret URL.
+    """
     if isinstance(values, dict):
         return {key: hide_in_values(item, secrets) for key, item in values.items()}
     if isinstance(values, list):
@@ -70,11 +72,12 @@ def hide_in_values(values: Any, secrets: Collection[str]) -> Any:
 
 
 def restore_hidden(values: Any, present: Any, path: str = "values") -> Any:
-    """Return `values` with the release's `present` value for each `HIDDEN`, so that clients can send back what they
-    got.
+    """Replace each `HIDDEN` in `values` with the release's `present` value at the same path.
+
+    This lets clients send back the redacted values that they received.
 
     Raises:
-        InvalidRequest: the release has no value at that place.
+        InvalidRequest: the release has no value at that path.
     """
     if isinstance(values, dict):
         known = present if isinstance(present, dict) else {}

@@ -1,4 +1,4 @@
-"""Hooks: objects of a chart that Helm creates at certain events, and whose jobs must succeed before it goes on. Pure.
+"""Helm hooks: chart objects that are created at release events, and whose jobs must succeed first. Pure.
 
 https://helm.sh/docs/topics/charts_hooks/
 """
@@ -23,15 +23,15 @@ _ORDER = (
     "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim", "Service", "DaemonSet", "Pod", "ReplicaSet",
     "Deployment", "HorizontalPodAutoscaler", "StatefulSet", "Job", "CronJob",
 )  # fmt: skip
-"""In which Helm creates objects of the same weight, as far as they have a counterpart."""
+"""The order in which Helm creates objects of equal weight, limited to the kinds that Hivemind supports."""
 
 
 class Hook(Struct, frozen=True, kw_only=True):
-    """A hook.
+    """A Helm hook.
 
     Attributes:
-        document: the object. A Pod is a Job here, which runs it once.
-        policies: when it is deleted: before-hook-creation, hook-succeeded, hook-failed.
+        document: the Kubernetes object. A Pod is converted to a Job that runs it once.
+        policies: the delete policies: before-hook-creation, hook-succeeded or hook-failed.
     """
 
     name: str
@@ -43,7 +43,7 @@ class Hook(Struct, frozen=True, kw_only=True):
 
     @property
     def runs(self) -> bool:
-        """Whether the next hook has to wait until this one has succeeded."""
+        """Whether this hook is a Job, which must succeed before the next hook starts."""
         return bool(self.document["kind"] == "Job")
 
 
@@ -58,7 +58,7 @@ def list_hooks(objects: Iterable[Document], events: Collection[str] = EVENTS) ->
 
 
 def group_hooks(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
-    """Yield the hooks of `event` in groups that are created together: each ends with a job, which has to succeed."""
+    """Yield the hooks of `event` in groups that are created together. A job ends its group and must succeed."""
     group: list[Hook] = []
     for hook in list_hooks(objects, [event]):
         group.append(hook)
@@ -82,7 +82,7 @@ def _read_hook(document: Document) -> Hook:
         name=str(document["metadata"].get("name", "")),
         kind=document["kind"],
         events=tuple(name for name in named if name in EVENTS),
-        # As in Helm, where other texts count as 0.
+        # As in Helm, a non-numeric weight counts as 0.
         weight=int(weight) if is_count(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
         policies=frozenset(_split_words(annotations.get(_POLICY) or "before-hook-creation")),
         document=_convert_to_job(document) if document["kind"] == "Pod" else document,

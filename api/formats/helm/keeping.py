@@ -1,4 +1,6 @@
-"""Objects that outlive a release: those that it did not create, and those with ``helm.sh/resource-policy: keep``.
+"""Decides which objects survive the deletion of a Helm release.
+
+These are the objects that the release did not create, and those with ``helm.sh/resource-policy: keep``.
 
 https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-resource
 """
@@ -32,13 +34,13 @@ _RELEASE = "hivemind.kept"
 
 
 def list_objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
-    """Return the objects to keep. If several of `revisions` have an object, the last one decides."""
+    """Return the objects with the keep policy. If several revisions contain an object, the last one decides."""
     newest = {_identify(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
     return [each for each in newest.values() if _is_kept(each)]
 
 
 def inherit_kept(previous: Revision, revision: Revision) -> Revision:
-    """Return `revision` with the objects of `previous` that it lacks and must keep."""
+    """Return `revision` with the keep-policy objects of `previous` that it no longer contains."""
     present = set(map(_identify, revision.objects))
     return replace(revision, kept=[each for each in list_objects_to_keep([previous]) if _identify(each) not in present])
 
@@ -50,8 +52,8 @@ def _identify(document: Document) -> tuple[str, str]:
 def belongs_to(row: Versioned, release: Secret) -> bool:
     """Return whether the release created a secret or config file.
 
-    Those of earlier versions lack its label. They are made from a manifest, and not older than the release, unless an
-    earlier release of its name left them.
+    Rows that earlier Hivemind versions created lack the release's label. They count if they came from a manifest and
+    are no older than the release, or if an earlier release of the same name left them behind.
     """
     owner = row.labels.get(OWNER) or row.labels.get(_RELEASE)
     if owner is not None:
@@ -60,7 +62,7 @@ def belongs_to(row: Versioned, release: Secret) -> bool:
 
 
 def select_own_part(state: State, release: Secret, wanted: Wanted) -> Wanted:
-    """Return the existing objects of `wanted` that the release created. Others only have the same names."""
+    """Narrow `wanted` to the existing objects that the release created, ignoring others with the same names."""
     name = get_release_name(release)
 
     def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
@@ -89,7 +91,7 @@ def _is_kept(document: Document) -> bool:
 
 
 def plan_marks(state: State, namespace: str, release: str, secrets: Collection[str]) -> dict[str, Operation]:
-    """Return the operations by which `find_leftover_secrets` finds the secrets."""
+    """Return the operations that label kept secrets, so that `find_leftover_secrets` can find them later."""
     found = {name: secret for name in secrets if (secret := find_secret(state, namespace, name)) is not None}
     return {
         f"secret {name}": plan_write(secret, namespace, name, {"labels": {**secret.labels, _RELEASE: release}})
@@ -98,7 +100,7 @@ def plan_marks(state: State, namespace: str, release: str, secrets: Collection[s
 
 
 def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
-    """Return the Secrets that an earlier release of this name left, with their values, if the user may see these."""
+    """Return the Secrets, with values, that an earlier release of this name left, if the user may read them."""
     if not call.identity.reach(SEE_VALUES).holds(namespace):
         return []
     found: dict[str, dict[str, str]] = {}

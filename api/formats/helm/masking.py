@@ -1,4 +1,7 @@
-"""Masks known secrets in texts and documents. The command line uses it too, so it imports nothing of the server."""
+"""Masks known secret values in Helm output, both in strings and in documents.
+
+The CLI uses this module too, so it must not import server code.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,11 @@ from consensus.model.container import HIDDEN
 from consensus.model.secret_references import SHORTEST, SHORTEST_NUMBER
 
 SHORTEST_PART = 8
-"""A shorter text may be part of another one by chance."""
+"""The minimum length for substring matches. A shorter string may occur inside another by chance."""
 
 
 def hide_in_text(text: str, secrets: Collection[str]) -> str:
-    """Return `text` without `secrets`, also in base64. A short one is hidden only where it stands as a word."""
+    """Mask `secrets` in `text`, including their base64 forms. A short secret is masked only as a whole word."""
     spellings = {form for each in secrets for form in (each, base64.b64encode(each.encode()).decode())}
     patterns = [
         re.escape(each) if len(each) >= SHORTEST_PART else rf"(?<![\w.-]){re.escape(each)}(?![\w-])"
@@ -26,7 +29,10 @@ def hide_in_text(text: str, secrets: Collection[str]) -> str:
 
 
 def hide_everywhere(value: Any, secrets: Collection[str], *, whole: bool = False) -> Any:
-    """Return a document without `secrets` in its texts. `whole` replaces all of such a text, for `restore_hidden`."""
+    """Mask `secrets` in all strings of a document.
+
+    With `whole`, a string that contains a secret is replaced entirely, so that `restore_hidden` can restore it.
+    """
     if isinstance(value, dict):
         return {key: hide_everywhere(item, secrets, whole=whole) for key, item in value.items()}
     if isinstance(value, list):

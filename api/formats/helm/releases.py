@@ -1,4 +1,4 @@
-"""Releases. As in Kubernetes, each is a secret, with a version for each revision."""
+"""Storage of Helm releases. As in Kubernetes, each release is a secret, with one version per revision."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
 SEE_VALUES = Need(Access.OPERATE, "secrets:read")
-"""To see the values and objects of a release."""
+"""The permission needed to see a release's values and objects."""
 
 
 class Revision(Struct, frozen=True, kw_only=True):
-    """What a revision of a release installed.
+    """One revision of a release: its chart, values and rendered objects.
 
     Attributes:
-        number: that of the revision. Otherwise, two equal ones would be one version of the secret.
-        chart: with its repository, as the user named it.
-        values: those that the user gave.
-        description: by the user.
-        kept: objects of earlier revisions that this one lacks, and that stay because of their resource policy.
+        number: the revision number. Without it, two identical revisions would collapse into one version of the secret.
+        chart: the chart's name with its repository, as the user gave it.
+        values: the user-supplied values.
+        description: the user's description.
+        kept: objects from earlier revisions that this one no longer contains, but that their resource policy keeps.
         decrypted: the parts of `values` that came from encrypted files.
     """
 
@@ -61,20 +61,20 @@ class Revision(Struct, frozen=True, kw_only=True):
 
     @property
     def event(self) -> str:
-        """What Helm calls it: install, upgrade or rollback."""
+        """Helm's name for the event that created this revision: install, upgrade or rollback."""
         return self.reason.partition(" ")[0]
 
 
 class Progress(Struct, frozen=True, kw_only=True):
-    """How the newest revision fares. It is stored in labels of the secret, since versions of secrets never change.
+    """The status of a release's newest revision. It is stored in labels, since secret versions are immutable.
 
     Attributes:
-        status: deployed or failed. A change that installs a revision counts as failed until its end, so that a node
-            that stops meanwhile leaves a release that can be upgraded.
-        change: the event that is under way, such as `upgrade`; "" if there is none.
-        node: the node that carries out the change, and the run of its daemon.
+        status: deployed or failed. A change that installs a revision counts as failed until it ends, so that the
+            release can still be upgraded if the node stops midway.
+        change: the event in progress, such as `upgrade`, or "".
+        node: the ID of the node that executes the change, and its daemon's boot ID.
         failed: the numbers of earlier revisions that failed.
-        message: why it failed, with the last log lines of the hook.
+        message: the reason for a failure, with the hook's last log lines.
     """
 
     status: str = "deployed"
@@ -84,7 +84,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     message: str = ""
 
     def next(self, number: int) -> Progress:
-        """Return the progress of the revision after `number`."""
+        """Return the initial progress of the revision that follows revision `number`."""
         return Progress(failed=self.failed | {number} if self.status == "failed" else self.failed)
 
 
@@ -100,14 +100,14 @@ def read_progress(secret: Secret) -> Progress:
 
 
 def is_under_way(state: State, progress: Progress) -> bool:
-    """Return whether the change still has a node that carries it out."""
+    """Return whether a change is in progress, and the node that executes it is still up and has not restarted."""
     node_id, _, boot_id = progress.node.partition("/")
     node = state.nodes.get(node_id)
     return bool(progress.change) and node is not None and (node.status, node.boot_id) == (NodeStatus.READY, boot_id)
 
 
 def make_driver_id(state: State, node_id: str) -> str:
-    """Return `Progress.node` for a change that this node carries out."""
+    """Return the value of `Progress.node` for a change that this node executes."""
     node = state.nodes.get(node_id)
     return f"{node_id}/{'' if node is None else node.boot_id}"
 
@@ -116,7 +116,7 @@ _PENDING = {"delete": "uninstalling", "test": "testing"}
 
 
 def read_status(state: State, secret: Secret, number: int | None = None) -> str:
-    """Return the status of a revision in Helm's words; by default of the newest."""
+    """Return a revision's status in Helm's terms. Defaults to the newest revision."""
     progress = read_progress(secret)
     if number in (None, secret.version):
         if is_under_way(state, progress):
@@ -128,12 +128,12 @@ def read_status(state: State, secret: Secret, number: int | None = None) -> str:
 
 
 def find_deployed_number(secret: Secret) -> int:
-    """Return the newest revision that did not fail; if all failed, the newest."""
+    """Return the number of the newest revision that did not fail, or of the newest revision if all failed."""
     return next(_list_successful(secret), secret.version)
 
 
 def find_earlier_number(secret: Secret) -> int:
-    """Return the newest revision that did not fail, before the present one. Raises NotFound."""
+    """Return the number of the newest successful revision before the current one. Raises NotFound."""
     number = next((number for number in _list_successful(secret) if number < secret.version), None)
     if number is None:
         raise NotFound(f"release {get_release_name(secret)!r} has no earlier revision that worked")
@@ -152,7 +152,7 @@ def find_release_secret(state: State, namespace: str, release: str) -> Secret | 
 
 
 def list_release_secrets(state: State) -> Iterator[Secret]:
-    """Return the secrets of all releases, by key."""
+    """Yield the secrets of all releases, ordered by key."""
     return list_secrets(state, "release")
 
 

@@ -1,4 +1,7 @@
-"""Repositories of charts. Each is a secret of namespace `default`, because its login is one."""
+"""Storage of Helm chart repositories.
+
+Each is stored as a secret in the namespace `default`, because it may include credentials.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +36,12 @@ def list_repository_names(state: State) -> Iterator[str]:
 
 
 def load_repositories(call: Call) -> list[ChartRepository]:
-    """Return all repositories with their logins."""
+    """Return all repositories, including their credentials."""
     return [load_repository(call, name) for name in list_repository_names(call.state)]
 
 
 def plan_repository_write(state: State, repository: ChartRepository) -> Operation:
-    """Return the operation that adds the repository, or changes it."""
+    """Return the operation that adds or updates a repository."""
     content = {
         "value": msgspec.json.encode(repository).decode(),
         "labels": {HELM_KIND: "repository", "url": repository.url},
@@ -47,13 +50,13 @@ def plan_repository_write(state: State, repository: ChartRepository) -> Operatio
 
 
 def load_repository(call: Call, name: str) -> ChartRepository:
-    """Return the repository with its login. Raises InvalidRequest if there is none."""
+    """Return a repository, including its credentials. Raises InvalidRequest if it does not exist."""
     secret = find_repository_secret(call.state, name)
     if secret is None:
         raise InvalidRequest(f"chart: there is no repository {name!r}; add it with `hivemind helm repo add {name} URL`")
     value = call.deps.secret_values.open(call.state, secret.name, secret.version)
     try:
-        # The name in the value could pass one repository off as another.
+        # Ignore the name in the stored value, which could impersonate another repository.
         return replace(msgspec.json.decode(value, type=ChartRepository), name=name)
     except msgspec.DecodeError:
         raise InvalidRequest(

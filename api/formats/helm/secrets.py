@@ -1,4 +1,4 @@
-"""Secrets that hold repositories and releases, as Helm stores its releases in Kubernetes."""
+"""Helpers for the secrets that store Helm repositories and releases."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.store.state import State
 
 
 def list_secrets(state: State, kind: str) -> Iterator[Secret]:
-    """Yield all secrets of this kind, by key."""
+    """Yield all secrets of a kind (`release` or `repository`), ordered by key."""
     return map(state.secrets.__getitem__, state.find(lookups.SECRETS_BY_HELM_KIND, kind))
 
 

@@ -1,4 +1,4 @@
-"""Finds the chart that a request names, and renders it."""
+"""Fetches and renders the Helm chart that an API request names."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ T = TypeVar("T")
 
 
 class ChartSource(Struct, frozen=True, kw_only=True):
-    """A chart.
+    """Identifies a Helm chart and where to fetch it.
 
     Attributes:
         chart: ``bitnami/nginx`` with the name of a repository, ``oci://ghcr.io/org/chart``, or the URL of an archive.
-        version: a version or a constraint such as ``^1.2``; by default the newest.
-        devel: whether pre-releases count.
-        archive: the chart itself as ``.tgz`` in base64, in place of one from a repository.
-        repo: the URL of the repository of `chart`, if it has not been added.
-        username: for `repo`, as is `password`.
-        skip_schema_validation: whether values may contradict the chart's schema.
+        version: a version or a constraint such as ``^1.2``. Defaults to the newest.
+        devel: whether to include pre-releases.
+        archive: the chart itself, as a base64-encoded ``.tgz``, instead of one from a repository.
+        repo: the URL of the repository of `chart`, if that repository has not been added to the cluster.
+        username: the user name for `repo`, together with `password`.
+        skip_schema_validation: whether to accept values that violate the chart's schema.
     """
 
     chart: str
@@ -45,12 +45,12 @@ class ChartSource(Struct, frozen=True, kw_only=True):
         return [("chart", without_login(self.chart)), ("version", self.version)]
 
     def __repr__(self) -> str:
-        # Without the password and the values, which may be secret, in case that an error or a log line contains it.
+        # Omit the password and the values, which may be secret, in case this ends up in an error or a log line.
         return f"{type(self).__name__}({without_login(self.chart)!r})"
 
 
 async def attempt(work: Awaitable[T], field: str = "chart") -> T:
-    """Return the result of `work`, which finds or renders a chart. Raises InvalidRequest, which names `field`."""
+    """Await `work`, converting a ChartError into an InvalidRequest that names `field`."""
     try:
         return await work
     except ChartError as error:
@@ -58,7 +58,7 @@ async def attempt(work: Awaitable[T], field: str = "chart") -> T:
 
 
 async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> bytes:
-    """Return the chart as ``.tgz``, for apps of `namespace`. Raises ApiError."""
+    """Fetch a chart as ``.tgz`` on behalf of `namespace`. Raises ApiError."""
     if source.archive is not None:
         return source.archive
     repository, chart = _locate_chart(call, source)
@@ -71,7 +71,7 @@ async def fetch_archive(call: Call, source: ChartSource, namespace: str) -> byte
 
 
 def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str]:
-    """Return the repository of the chart, and its name there."""
+    """Return a chart's repository, and the chart's name in that repository."""
     chart = source.chart
     if source.repo is not None:
         url = check_url(source.repo, "repo")
@@ -90,7 +90,7 @@ def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str
 
 
 def check_url(text: str, field: str) -> str:
-    """Return the URL of a repository in its normal form. Raises InvalidRequest."""
+    """Validate and normalise a repository URL. Raises InvalidRequest."""
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
         raise InvalidRequest(f"{field}: expected https://, http:// or oci:// with a host, got {without_login(text)!r}")

@@ -1,4 +1,4 @@
-"""Waits for the jobs of hooks, and for the apps of a release."""
+"""Waits for Helm hook jobs to finish, and for a release's apps to become ready."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from runtime.container_access import LINES, GatewayError, shortened
 _LOG_TIMEOUT_S = 5.0
 _LOOK_AGAIN_S = 1.0
 _SETTLE_S = 0.2
-"""Between two looks at the apps, because the log gets many entries while they start."""
+"""Minimum delay between readiness checks, because starting apps append many Raft log entries."""
 
 
 class HookFailed(Exception):
-    """The text names the hook and the reason, and ends with its last log lines."""
+    """A hook's job failed. The message names the hook and the reason, and ends with the job's last log lines."""
 
     def __init__(self, hook: Hook, reason: str, lines: Sequence[str]) -> None:
         super().__init__("\n".join([f"hook {hook.name!r} failed: {reason}", *lines]))
@@ -34,9 +34,9 @@ class HookFailed(Exception):
 async def wait_for_hook(
     deps: Deps, namespace: str, hook: Hook, timeout_s: float, started_timeout_s: float = 0.0
 ) -> None:
-    """Return when the job of the hook has succeeded. Raises HookFailed.
+    """Wait until the hook's job has succeeded. Raises HookFailed if it fails or times out.
 
-    `started_timeout_s`: a longer limit that applies once a container of the hook has started.
+    `started_timeout_s` is a longer timeout that applies once one of the hook's containers has started.
     """
     replica, run = deps.replica, None
     key = find_or_make_key(map_namespaces(replica.state, "jobs"), namespace, hook.name.lower())
@@ -61,7 +61,7 @@ async def wait_for_hook(
 
 
 async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
-    """Return the end of the log of the last attempt."""
+    """Return the last log lines of the run's latest attempt."""
     tasks = [task for task in deps.replica.state.list_run_tasks(run) if task.node_id is not None]
     if not tasks:
         return ()
@@ -78,11 +78,11 @@ async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
 
 
 async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) -> None:
-    """Return when all `apps`, which are keys, are ready. Raises Conflict."""
+    """Wait until all `apps`, given by key, are ready. Raises Conflict if one fails or the timeout expires."""
     waiting = list(apps)
     with trio.move_on_after(timeout_s):
         while waiting := [app for app in waiting if not _is_ready(deps, app)]:
-            # The end of a watch is no entry of the log.
+            # Also poll, because the end of an app's monitoring period adds no log entry.
             with trio.move_on_after(_LOOK_AGAIN_S):
                 await deps.replica.watch.wait_past(deps.replica.watch.index)
             await trio.sleep(_SETTLE_S)
@@ -91,7 +91,7 @@ async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) ->
 
 
 def _is_ready(deps: Deps, key: str) -> bool:
-    """Raises Conflict if waiting does not help."""
+    """Return whether an app is ready. Raises Conflict if it has failed to start, so that waiting is pointless."""
     state, now_s = deps.replica.state, deps.now_s()
     app = state.apps.get(key)
     if app is None:

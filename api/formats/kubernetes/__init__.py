@@ -1,18 +1,18 @@
-"""Kubernetes manifests as apps, jobs, volumes, secrets, config files and network policies.
+"""Translates Kubernetes manifests into apps, jobs, volumes, secrets, config files and network policies.
 
-manifests.py     whole manifests
-pod.py           the containers and volumes of a pod
+manifests.py     translates a whole set of manifests
+pod.py           a pod's containers and volumes
 policies.py      NetworkPolicies
 ingress.py       Ingresses
-annotations.py   which controller annotations may be ignored
+annotations.py   decides which Ingress controller annotations can be ignored
 external_auth.py the external authentication annotations of ingress-nginx
-earlier.py       apps of earlier manifests, which keep what Services and others gave them
+earlier.py       preserves what previously applied Services and other objects added to an app
 contents.py      the keys of ConfigMaps and Secrets
-objects.py       the supported fields of Kubernetes objects
-other_fields.py  notes on unsupported fields
-secret_fields.py fills secret variables into the fields that cannot hide them
+objects.py       structs for the supported fields of Kubernetes objects
+other_fields.py  warnings and refusals for unsupported fields
+secret_fields.py substitutes secret variables into the fields that cannot hold references
 storage.py       PersistentVolumes, their claims, and NFS shares
 storage_classes.py  storage classes, which replicate claims to other nodes
-quantities.py    ``100m`` and ``128Mi``
-stored_contents.py  manifests that read ConfigMaps and Secrets which other users have written
+quantities.py    parses quantities such as ``100m`` and ``128Mi``
+stored_contents.py  manifests that read ConfigMaps and Secrets written by other users
 """

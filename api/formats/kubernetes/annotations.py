@@ -1,7 +1,8 @@
-"""Decides which annotations of Ingress controllers may be left out. Pure.
+"""Decides which Ingress controller annotations can safely be ignored. Pure.
 
-A controller's annotation passes only if it is listed here, or if ingress.py translates it. Any other one may refuse
-clients, so the Ingress is refused. Rate limits and CORS keep no client out for good, and are ignored with a warning.
+A controller's annotation is accepted only if it is listed here, or if ingress.py translates it. Any other annotation
+might enforce access control, so the Ingress is refused. Rate limits and CORS do not permanently exclude any client, and
+are ignored with a warning.
 
 Sources: the lists of annotations in the manuals of ingress-nginx, Traefik, the HAProxy Kubernetes Ingress Controller
 and the AWS Load Balancer Controller. Other controllers use many of the same names.
@@ -27,16 +28,22 @@ _OF_OTHERS = re.compile(
     r"|kubernetes\.io/(ingress\.class|tls-acme)|kubectl\.kubernetes\.io/.*"
     r"|ingress\.kubernetes\.io/(backends|(https-)?(forwarding-rule|target-proxy)|url-map|ssl-cert|static-ip)"
 )
-"""Annotations for programs that have no part in requests or whose work the nodes do, and the status of a controller."""
+"""Annotations that are ignored silently.
+
+They hold a controller's status, or belong to tools that do not handle requests or whose work the nodes do themselves.
+"""
 _MAY_GUARD = re.compile(
     r"auth(?!ors?\b)|allow-?list|allowed|white-?list|deny|black-?list|block|cidr|source-range|plugins|middleware"
     r"|tls\.options|modsecurity|waf|snippet|jwt|oidc|policies|client-ca|security-groups|/scheme\Z"
 )
-"""Words by which the annotations of a controller that is not known here may refuse clients."""
+"""Keywords that suggest that an unknown controller's annotation enforces access control."""
 
 
 def _write_pattern(*names: str) -> str:
-    """Return a pattern for names that are separated by spaces, in which `*` is any text. It is slow to compile."""
+    """Build a regex from space-separated names, in which `*` matches any text.
+
+    It is returned as a string because it is slow to compile.
+    """
     return "|".join(re.escape(name).replace(r"\*", ".*") for name in " ".join(names).split())
 
 
@@ -45,7 +52,7 @@ _WITHOUT_EFFECT = _write_pattern(
     "proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-request-buffering proxy-send-timeout",
     "session-cookie-* use-regex router.tls router.tls.certresolver router.tls.domains.*",
 )
-"""Tuning that is not worth a warning."""
+"""Tuning annotations that are ignored without a warning."""
 _HARMLESS = _write_pattern(
     # ingress-nginx, and controllers that share its names
     "affinity affinity-* app-root backend-protocol connection-proxy-header cors-* custom-headers custom-http-errors",
@@ -93,7 +100,7 @@ _HARMLESS_VALUES: Mapping[str, str] = {
     **dict.fromkeys(("canary", "enable-modsecurity", "enable-owasp-core-rules", "use-private-ip"), "false"),
     **dict.fromkeys(("force-ssl-redirect", "redirect-to-https"), "false"),
 }
-"""Patterns of the values with which other annotations refuse nobody."""
+"""For further annotations, a regex of the values that restrict no access."""
 _DIRECTIVES = re.compile(
     r"(add_header|more_set_headers|more_clear_headers|expires|etag|charset|gzip\w*|brotli\w*|server_tokens|access_log"
     r"|client_(max_)?body_\w+|client_header_\w+|large_client_header_buffers|keepalive_\w+|send_timeout|if|set"
@@ -103,20 +110,23 @@ _DIRECTIVES = re.compile(
     r"|x-forwarded-(for|host|port|prefix|proto|scheme|server|ssl)))(?![\w-])",
     re.IGNORECASE,
 )
-"""Directives of nginx that refuse nobody. Setting another header may keep clients from forging a login in it."""
+"""nginx directives that restrict no access.
+
+A directive that sets any other header may be there to stop clients from forging a login.
+"""
 _NO_SYNTAX = re.compile(r"""(?<![^\s;{}(])(?:"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|#[^\n]*)|\$\{\w+\}""")
-"""Quoted words, comments and variables in a snippet."""
+"""Matches the quoted strings, comments and variables in an nginx snippet."""
 _WAY_OUT = f"remove it, and guard the app by {NGINX}allowlist-source-range or auth-type: basic if it needs that"
 
 
 def strip_controller_prefix(annotation: str) -> str | None:
-    """Return the name of a controller's annotation without its prefix; None for an annotation of another program."""
+    """Return an Ingress controller annotation's name without its prefix, or None if it belongs to another tool."""
     found = None if _OF_OTHERS.fullmatch(annotation) else _CONTROLLER.fullmatch(annotation)
     return None if found is None else found["name"] or found["own"] or found["skipper"] or ""
 
 
 def note_untranslated(where: str, annotation: str, value: str) -> Note | None:
-    """Return the refusal or warning for an annotation that no route has a setting for; None if it needs neither."""
+    """Return the refusal or warning for an annotation that routes cannot express, or None if it needs neither."""
     name = strip_controller_prefix(annotation)
     if _OF_OTHERS.fullmatch(annotation) or not value.strip():
         return None
@@ -141,7 +151,10 @@ def refuse(where: str, reason: str = "") -> Note:
 
 
 def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Note]:
-    """Return the refusals for a Service behind an Ingress, on which some controllers read guards, too."""
+    """Return refusals for the annotations of a Service behind an Ingress.
+
+    Some controllers also read access rules from the Service.
+    """
     names = (
         name for name in annotations if strip_controller_prefix(name) and not name.startswith("networking.gke.io/")
     )

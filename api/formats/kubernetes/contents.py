@@ -1,4 +1,4 @@
-"""The keys of ConfigMaps and Secrets, each of which becomes a config file or a secret."""
+"""Converts each key of a Kubernetes ConfigMap or Secret into a Hivemind config file or secret."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _TABLES: Mapping[Kind, str] = {"ConfigMap": "config_files", "Secret": "secrets"}
 
 
 class Content(Struct, frozen=True):
-    """The value of one key.
+    """The value of one key of a ConfigMap or Secret.
 
     Attributes:
-        name: of the config file or secret.
-        text: None if the value is not text.
-        is_unset: whether the value is empty, which neither a config file nor a secret can be.
+        name: the name of the config file or secret that stores it.
+        text: the value as text; None if it is binary.
+        is_unset: whether the value is empty. Config files and secrets cannot be empty.
     """
 
     name: str
@@ -36,11 +36,11 @@ class Content(Struct, frozen=True):
 
 
 Contents = Mapping[tuple[Kind, str], Mapping[str, Content]]
-"""The values of ConfigMaps and Secrets by kind and name."""
+"""The keys and values of ConfigMaps and Secrets, indexed by (kind, name)."""
 
 
 def read_contents(kind: Kind, owner: str, given: Keys) -> dict[str, Content]:
-    """Return the values of the ConfigMap or Secret `owner` by their keys. Raises ValueError for malformed base64."""
+    """Return the values of the ConfigMap or Secret named `owner`, by key. Raises ValueError for malformed base64."""
     plain = (given.data if kind == "ConfigMap" else given.string_data) or {}
     encoded = (given.binary_data if kind == "ConfigMap" else given.data) or {}
     values = {key: base64.b64decode("".join(str(value or "").split()), validate=True) for key, value in encoded.items()}
@@ -59,8 +59,10 @@ def _make_content(owner: str, key: str, value: bytes) -> Content:
 def list_existing_contents(
     state: State, namespace: str, keep: Callable[[Versioned], bool] = lambda _: True
 ) -> Contents:
-    """Return the secrets and config files of `namespace`, as manifests see them: ``db.password`` is a key of Secret
-    `db`. `keep` is asked about each row that is looked up."""
+    """Return a namespace's config files and secrets as the ConfigMaps and Secrets that manifests can refer to.
+
+    For example, ``db.password`` is a key of the Secret `db`. Rows are looked up lazily, and filtered by `keep`.
+    """
 
     def find(named: tuple[Kind, str]) -> dict[str, Content] | None:
         table, found = _TABLES[named[0]], {}

@@ -1,7 +1,7 @@
-"""The apps of earlier manifests, with what Services, Ingresses, autoscalers and budgets gave them. Pure.
+"""Preserves the app fields that previously applied Services, Ingresses, autoscalers and budgets set. Pure.
 
-Kubernetes keeps each of these objects until it is deleted. Here they are fields of the apps, and stay when only some of
-the objects are applied again.
+Kubernetes keeps each of these objects until it is deleted. In Hivemind they become fields of the apps, and those fields
+must survive when only some of the objects are applied again.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _OWNERS = (LABEL, OWNER)
 
 
 def list_earlier_apps(state: State, namespace: str, documents: Iterable[Mapping[str, Any]]) -> dict[str, AppSpec]:
-    """Return the apps of `namespace` that `documents` may be about, by their names.
+    """Return the existing apps in `namespace` that `documents` may affect, keyed by name.
 
-    Those of stacks and Helm releases are left out, since these have all their files.
+    Apps of stacks and Helm releases are omitted, since those are always deployed from their complete files.
     """
     keys = {key for document in documents for key in _list_concerned(state, namespace, document)}
     return {
@@ -44,14 +44,14 @@ def list_earlier_apps(state: State, namespace: str, documents: Iterable[Mapping[
 
 
 def _list_concerned(state: State, namespace: str, document: Mapping[str, Any]) -> Iterator[str]:
-    """Yield keys, among which are those of all apps that the object names, selects or has changed.
+    """Yield a superset of the keys of the apps that an object names, selects or has previously changed.
 
-    The object is not validated yet.
+    The object has not been validated yet.
     """
     kind, spec = document.get("kind"), _get_field(document, "spec")
     texts = [_get_field(document, "metadata", "name"), _get_field(spec, "scaleTargetRef", "name")]
     if kind == "Ingress":
-        # Its domains and services are among them.
+        # The leaves include the Ingress's domains and service names.
         texts += _list_leaves(spec)
     for name in {text.lower() for text in texts if isinstance(text, str)}:
         for key in (name, qualified(namespace, name)):
@@ -63,7 +63,7 @@ def _list_concerned(state: State, namespace: str, document: Mapping[str, Any]) -
         pairs = labels.items() if isinstance(labels, dict) else ()
         yield from state.find_labelled_owners(namespace, (pair for pair in pairs if isinstance(pair[1], str)))
     if kind in ("Service", "Ingress"):
-        # The indexes have what apps run, and not what running deployments lead to.
+        # The indexes reflect the apps' current specs, not the targets of rollouts in progress.
         yield from state.changing_apps
 
 
@@ -86,14 +86,14 @@ def _list_leaves(tree: object) -> Iterator[object]:
 
 
 def extract_fields(app: AppSpec) -> Fields:
-    """Return the fields of `app` in the form in which manifests give them."""
+    """Return `app` as a dict of fields, in the form that manifest translation produces."""
     fields: Fields = msgspec.to_builtins(app)
     ports = [{"protocol": "tcp", **port} for port in fields.get("ports", ())]
     return {**fields, "ports": ports, "virtual_services": fields.get("virtual_services", [])}
 
 
 def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -> None:
-    """Give the app of a manifest what earlier Services gave it, except `services`, which are given anew."""
+    """Copy into `fields` the ports that Services gave the `earlier` app, except for the reapplied `services`."""
     ports: list[Fields] = fields["ports"]
     kept = [msgspec.to_builtins(each) for each in earlier.virtual_services if each.name not in services]
     fields["virtual_services"] = [*fields.get("virtual_services", ()), *kept]
@@ -113,21 +113,21 @@ def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -
 
 
 def merge_port(port: Fields, settings: Fields) -> None:
-    """Give a port of a pod the `settings` of a Service. If that publishes the port, it also decides about the mode."""
+    """Apply a Service's `settings` to a pod's port. A Service that publishes the port also determines its mode."""
     if "host_port" in settings:
         port.pop("mode", None)
     port.update(settings)
 
 
 def _is_same(port: Fields, earlier: Port) -> bool:
-    """Return whether two ports are the same. Services find ports by their names, if these have one."""
+    """Return whether two ports are the same, comparing names if both have one, as Services do."""
     if earlier.name is not None and "name" in port:
         return bool(port["name"] == earlier.name)
     return bool(port["container_port"] == earlier.container_port)
 
 
 def keep_others(fields: Fields, earlier: AppSpec) -> None:
-    """Give the app of a manifest the routes, the scaling and the budget that it had, unless `fields` has its own."""
+    """Copy the `earlier` app's routes, autoscaling and disruption budget into `fields`, unless they are set."""
     numbers: dict[int | str | None, int] = {
         old.container_port: port["container_port"]
         for old in earlier.ports
@@ -141,13 +141,13 @@ def keep_others(fields: Fields, earlier: AppSpec) -> None:
 
 
 def drop_services(fields: Fields, services: Collection[str]) -> Fields:
-    """Return a copy of the result of `extract_fields` without what the `services` gave the app."""
+    """Return a copy of `fields`, from `extract_fields`, without the settings that the `services` added."""
     kept = [each for each in fields["virtual_services"] if each["name"] not in services]
     return {**fields, "ports": _drop_service_ports(fields["ports"], services), "virtual_services": kept}
 
 
 def _drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> list[Fields]:
-    """Return copies of `ports` without what the `services` gave them."""
+    """Return copies of `ports` without the settings that the `services` added."""
     result: list[Fields] = []
     for i, port in enumerate(ports):
         if port.get("service") in services:
@@ -160,7 +160,7 @@ def _drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> l
 
 
 def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
-    """Return `app` without what the Services, Ingresses, autoscalers and budgets in `documents` gave it.
+    """Return `app` without the settings that the Services, Ingresses, autoscalers and budgets in `documents` added.
 
     Raises msgspec.ValidationError if one of them is malformed.
     """

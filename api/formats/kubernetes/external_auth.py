@@ -1,4 +1,4 @@
-"""Reads the annotations with which ingress-nginx asks another server about each request. Pure.
+"""Translates ingress-nginx's external authentication annotations into a route's forward auth. Pure.
 
 Source: ingress-nginx, "External Authentication" in the annotations of the user guide.
 """
@@ -21,20 +21,20 @@ _NAMES = (
     "auth-always-set-cookie",
 )  # fmt: skip
 _ANNOTATIONS = {"url": "auth-url", "response_headers": "auth-response-headers", "signin": "auth-signin"}
-"""By the fields of ForwardAuth."""
+"""The annotation that corresponds to each field of ForwardAuth."""
 _SYNONYMS = {"pass_access_scheme": "scheme", "best_http_host": "http_host"}
 _ALWAYS_SENT = re.compile(
     r"(\s*proxy_set_header\s+(X-Forwarded-Host\s+\$(http_)?host|X-Forwarded-Method\s+\$request_method"
     r"|X-Forwarded-Proto\s+\$scheme|X-Original-URL\s+\$scheme://\$http_host\$request_uri)\s*;)*\s*",
     re.IGNORECASE,
 )
-"""The snippets in the manuals of Authelia and Authentik, which only add headers that the server gets anyway."""
+"""Matches the snippets in the Authelia and Authentik manuals, which only add headers that are sent anyway."""
 
 
 def take_external_auth(
     place: str, given: Mapping[str, str], notes: list[Note]
 ) -> tuple[dict[str, Any], dict[str, str]]:
-    """Return the fields of routes for the annotation `auth-url`, and the annotations that are left to translate."""
+    """Translate `auth-url` and its related annotations into route fields, and also return the other annotations."""
     own = {name: given.get(NGINX + name, "").strip() for name in _NAMES}
     if not own["auth-url"]:
         return {}, dict(given)
@@ -66,7 +66,7 @@ def take_external_auth(
 
 
 def _complete_signin(address: str, parameter: str) -> str | None:
-    """Return `address` with the client's URL in `parameter`, unless it has that parameter."""
+    """Add the client's original URL to the sign-in `address` as `parameter`, unless that is already present."""
     if not address:
         return None
     address = VARIABLE.sub(lambda found: f"${_SYNONYMS.get(found[1], found[1])}", address)

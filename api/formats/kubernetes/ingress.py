@@ -1,7 +1,7 @@
-"""Turns Ingresses into routes of the apps behind their services. Pure.
+"""Translates Kubernetes Ingresses into routes on the apps behind their Services. Pure.
 
-Annotations of ingress-nginx, and the allow lists and logins of other controllers, become settings of the routes where
-these mean the same. annotations.py decides about all others.
+Annotations of ingress-nginx, and the allow lists and basic auth of other controllers, become route settings wherever an
+equivalent exists. annotations.py handles all other annotations.
 
 Source: ingress-nginx, "Annotations" of the user guide.
 """
@@ -21,11 +21,11 @@ from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_doma
 from consensus.model.namespace import name_from
 
 VERSION = "networking.k8s.io/v1"
-"""Earlier ones name services in another way. Kubernetes 1.22 removed them."""
+"""The only supported API version. Earlier ones refer to services differently, and Kubernetes 1.22 removed them."""
 Route = tuple[str, dict[str, Any]]
-"""An app, and the fields of a route."""
+"""An app's name, and the fields of one of its routes."""
 Target = Callable[[str, int | str | None], tuple[str, int]]
-"""Finds the app and the container port behind a port of a service. Raises ValueError."""
+"""A function that resolves a Service and port to an app and container port. It may raise ValueError."""
 _TRAEFIK = "traefik.ingress.kubernetes.io/router."
 _SCHEMES = {"HTTP": "http", "AUTO_HTTP": "http", "HTTPS": "https", "GRPC": "h2c", "GRPCS": "https"}
 _ALLOW_LISTS = (
@@ -37,15 +37,15 @@ _LOGINS = {
     "haproxy-ingress.github.io/auth-secret": "auth",
     "nginx.org/basic-auth-secret": "htpasswd",
 }
-"""Annotations of other controllers that name a Secret, each with the key that has the lines of ``htpasswd``."""
+"""Other controllers' annotations that name a Secret, mapped to the key that holds the ``htpasswd`` lines."""
 _ONLY_HTTPS = {"force-ssl-redirect": "true", "redirect-to-https": "true", "allow-http": "false", "protocols": "https"}
 _REDIRECTS: Mapping[str, tuple[str, ...]] = {
     "temporal-redirect": ("302", "301", "303", "307"),
     "permanent-redirect": ("301", "302", "303", "307", "308"),
 }
-"""With the status codes that each may have, beginning with its default."""
+"""The redirect annotations, each with its allowed status codes. The first code is the default."""
 _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\)|/?\??\(\.\*\)|/?\.\*|/?\$)?")
-"""A path as ingress-nginx reads it: ``/api(/|$)(.*)`` is everything below ``/api``."""
+"""Parses an ingress-nginx path pattern. For example, ``/api(/|$)(.*)`` means everything under ``/api``."""
 
 
 def translate_ingress(
@@ -59,7 +59,7 @@ def translate_ingress(
         settings = {**TRAEFIK_DEFAULTS, **settings}
     redirect = _translate_redirect(place, given, notes)
     if redirect is not None:
-        # ingress-nginx answers with it before all other settings have an effect.
+        # ingress-nginx sends the redirect before any other setting takes effect.
         settings = {}
     secure = {host for each in spec.tls or () for host in each.hosts or ()}
     secure_everywhere = (
@@ -100,14 +100,14 @@ def _is_for_traefik(spec: IngressSettings, given: Mapping[str, str]) -> bool:
 
 
 def _matches_any_ending(path: IngressPath, prefix: str, *, is_for_traefik: bool) -> bool:
-    """Return whether the controller also gives `/apiv2` to `/api`. Traefik does so even for the type Prefix."""
+    """Return whether the controller would also match `/apiv2` for `/api`. Traefik does so even for type Prefix."""
     if prefix == "/" or path.path_type == "Exact" or (path.path_type == "Prefix" and not is_for_traefik):
         return False
     return (path.path or "").removeprefix(prefix) in ("", "(.*)", ".*", "/?(.*)")
 
 
 def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:
-    """Return the fields that differ between paths. Raises ValueError."""
+    """Return the app and the path-specific route fields for one Ingress path. Raises ValueError."""
     service = path.backend.service
     if service is None:
         raise ValueError("expected `backend.service`")
@@ -129,7 +129,7 @@ def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target
 def _list_more_domains(
     domain: str, common: Mapping[str, Any], fields: Mapping[str, Any], given: Mapping[str, str]
 ) -> Iterator[dict[str, Any]]:
-    """Yield the routes of the other names that annotations give to `domain`, and the redirects. Raises ValueError."""
+    """Yield the extra routes that annotations add for `domain`: aliases and redirects. Raises ValueError."""
     aliases = given.get(f"{NGINX}server-alias", "").replace(",", " ").split()
     for alias in aliases:
         yield {**common, **fields, "domain": alias}
@@ -148,7 +148,7 @@ def _list_more_domains(
 
 
 def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
-    """Return the redirect that answers all requests. A temporary one goes first."""
+    """Return the redirect that annotations apply to all requests, if any. A temporary redirect takes precedence."""
     for name, statuses in _REDIRECTS.items():
         if address := given.get(NGINX + name):
             where = f"{place}.annotations.{NGINX}{name}"
@@ -175,7 +175,7 @@ def _forces_https(annotation: str, value: str) -> bool:
 
 
 def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
-    """Return the fields of all routes that follow from annotations."""
+    """Return the fields that the Ingress's annotations set on all its routes."""
     settings, others = take_external_auth(place, given, notes)
     for annotation, value in others.items():
         where = f"{place}.annotations.{annotation}"
@@ -194,7 +194,7 @@ def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> d
 
 
 def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> dict[str, Any] | None:
-    """Return the fields for an allow list or a login of any controller; None for other annotations."""
+    """Translate any controller's allow list or basic auth annotation into route fields; None for other annotations."""
     prefix, name = annotation.partition("/")[0], strip_controller_prefix(annotation)
     if name in _ALLOW_LISTS and value.strip():
         return {"allow_from": value.replace(",", " ").split() or [value]}
@@ -208,7 +208,7 @@ def _translate_guard(annotation: str, value: str, given: Mapping[str, str]) -> d
 
 
 def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
-    """Return the fields for an annotation of ingress-nginx; None if routes have no counterpart."""
+    """Translate an ingress-nginx annotation into route fields, or return None if routes have no equivalent."""
     match name:
         case "ssl-redirect":
             return {"keep_http": value.lower() == "false"}
@@ -230,16 +230,16 @@ def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> di
         case "auth-secret-type" if value == "auth-file":
             pass
         case "rewrite-target" | "force-ssl-redirect" | "from-to-www-redirect" | "server-alias" | "app-root":
-            pass  # ingress_routes
+            pass  # handled for each path
         case _ if name.removesuffix("-code") not in _REDIRECTS:
             return None
     return {}
 
 
 def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return one route for each domain and path: many Ingresses repeat a path with a slash at its end.
+    """Deduplicate routes by domain and path, since many Ingresses repeat a path with a trailing slash.
 
-    A guarded one wins.
+    The route with the most access controls wins.
     """
     result: dict[tuple[str, str, bool], dict[str, Any]] = {}
     for fields in routes:

@@ -1,4 +1,4 @@
-"""Turns Kubernetes manifests into apps, jobs, volumes, secrets and config files. Pure."""
+"""Translates Kubernetes manifests into apps, jobs, volumes, secrets and config files. Pure."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
 Document = Mapping[str, Any]
 _CHECKS = ("readiness_check", "startup_check")
-"""A job gets no requests, and is not checked."""
+"""Checks that are dropped for jobs, which receive no requests."""
 APPS = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Pod")
 _NO_EFFECT = "ignored: containers get no access to the cluster's API"
 _IGNORED = {
@@ -78,11 +78,11 @@ def translate_manifests(
     existing: Mapping[tuple[Kind, str], Mapping[str, Content]] = {},
     earlier: Mapping[str, AppSpec] = {},
 ) -> Wanted:
-    """Return the objects that `documents` describe, all of them in `namespace`. Notes name what is done otherwise.
+    """Translate `documents` into objects in `namespace`. The result's notes report differences from Kubernetes.
 
     Args:
-        existing: ConfigMaps and Secrets that `documents` may use besides their own.
-        earlier: the apps of earlier manifests, to which Services and other objects in `documents` may belong.
+        existing: existing ConfigMaps and Secrets that `documents` may use in addition to their own.
+        earlier: apps from previously applied manifests, which Services and other objects in `documents` may refer to.
 
     Raises:
         TooLarge: the objects exceed the limits of `consensus.model.expansion`.
@@ -91,7 +91,7 @@ def translate_manifests(
 
 
 def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
-    """Yield the objects, also those inside a List. What is no object at all becomes one without a kind."""
+    """Yield all objects, expanding Lists. A document that is not a mapping is yielded as an empty object."""
     for document in documents:
         if not isinstance(document, dict):
             yield {}
@@ -116,7 +116,7 @@ def read_metadata(document: Document) -> Metadata | None:
 
 
 class _PortIndex:
-    """The ports of an app. `find` returns the first one that has a number or a name."""
+    """An index of an app's ports. `find` returns the first port with a given number or name."""
 
     def __init__(self, ports: list[dict[str, Any]]) -> None:
         self.ports = ports
@@ -149,14 +149,14 @@ class _Manifests:
         self._specs_allowance = Allowance(_GROWTH)
         self._contents: dict[tuple[Kind, str], dict[str, Content]] = {}
         self._labels: dict[str, Labels] = {}
-        """The labels of each app's pods by its name."""
+        """The pod labels of each app, keyed by app name."""
         self._certificates: dict[str, PemBundle] = {}
         self._services: dict[str, tuple[list[str], ServiceSettings]] = {}
-        """By their names, with the apps that they select."""
+        """Each Service's selected apps and settings, keyed by its name."""
         self._unnumbered: dict[str, list[dict[str, Any]]] = {}
-        """By app, its ports in Services of type NodePort that name no `nodePort`."""
+        """For each app, its ports in NodePort Services that specify no `nodePort`."""
         self._pods: list[Pod] = []
-        """Those of the apps and jobs."""
+        """The pod specs of all apps and jobs."""
         self._volume_policies: dict[str, PolicyRequest] = {}
 
     @cached_property
@@ -255,14 +255,14 @@ class _Manifests:
         return found
 
     def _read_specs(self, kind: str, settings: type[S]) -> dict[str, S]:
-        """Return the valid objects of `kind` by their names."""
+        """Return the specs of the valid objects of `kind`, keyed by name."""
         found = {
             document["metadata"]["name"]: self._read_spec(document, settings) for document in self._list_kind(kind)
         }
         return {name: spec for name, spec in found.items() if spec is not None}
 
     def _read_workload(self, document: Document) -> Workload | None:
-        """Return the spec of an app or job. A pod is one with a single replica."""
+        """Return the workload spec of an app or job. A bare Pod becomes a workload with one replica."""
         if document["kind"] != "Pod":
             return self._read_spec(document, Workload)
         pod = self._read_spec(document, Pod)
@@ -293,7 +293,7 @@ class _Manifests:
         contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
         mapping = PodMapping(place, template.spec, labels, contents, claims, self._allowance)
         fields = mapping.make_fields()
-        # Texts of ConfigMaps are shared until here, and are copied for each container when the spec is encoded.
+        # ConfigMap strings are shared until here, but encoding the spec copies them for each container.
         self._specs_allowance.spend_tree(fields)
         self._notes += mapping.notes
         return {**fields, "labels": {name: value or "" for name, value in labels.items()}}
@@ -391,7 +391,7 @@ class _Manifests:
                 self._add_service(app, apps[app], name, service, _format_place(document))
 
     def _add_service(self, app: str, fields: dict[str, Any], name: str, service: ServiceSettings, place: str) -> None:
-        """Add the ports of a Service to the `fields` of an app, and how its name leads to them."""
+        """Add a Service's ports and its virtual service entry to an app's `fields`."""
         known = _PortIndex(fields["ports"])
         self._allowance.spend(values=len(known.ports) // 10 + 9 * len(service.ports or ()))
         self._allowance.spend(size=len(name) * len(service.ports or ()))
@@ -409,7 +409,7 @@ class _Manifests:
             "headless": service.cluster_ip == "None",
             "includes_unready": bool(service.publish_not_ready_addresses),
         }
-        # Other headless Services behave as the names of all apps do.
+        # Other headless Services need no entry, since they resolve just like an app's own name.
         if announced and (options["includes_unready"] or not options["headless"]):
             others = [each for each in fields.get("virtual_services", ()) if each["name"] != name]
             fields["virtual_services"] = [*others, {"name": name, "ports": announced, **options}]
@@ -417,9 +417,9 @@ class _Manifests:
     def _add_port(
         self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
     ) -> dict[str, Any] | None:
-        """Add the port to those of an app, and return its fields; None if the app has no port of its name.
+        """Add a Service port to an app's ports and return its fields, or None if its named target port is missing.
 
-        A port of the pod that no service has yet gets its settings.
+        If the pod's matching port belongs to no Service yet, that port receives the settings.
         """
         protocol, target = port.protocol.lower(), port.target_port or port.port
         known = ports.find(target, protocol)
@@ -475,7 +475,7 @@ class _Manifests:
     def _find_backend(
         self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None
     ) -> tuple[str, int]:
-        """Return the app and the container port behind a port of a service. Raises ValueError."""
+        """Resolve a Service and port to an app and container port. Raises ValueError."""
         if service not in self._services:
             known = [
                 (app, int(each["container_port"]))
@@ -503,7 +503,7 @@ class _Manifests:
         return app, names[wanted] if isinstance(wanted, str) else wanted
 
     def _add_certificates(self, spec: IngressSettings) -> None:
-        """Add the certificates in Secrets of the manifests. Routes of the domains use them by themselves."""
+        """Add the TLS certificates from the manifests' Secrets. Routes for their domains use them automatically."""
         for name in {each.secret_name for each in spec.tls or () if each.secret_name}:
             keys = self._contents.get(("Secret", name), {})
             chain, key = (keys[each].text if each in keys else None for each in ("tls.crt", "tls.key"))
@@ -517,7 +517,7 @@ class _Manifests:
                 if budget is not None and budget.min_available is not None:
                     apps[app]["min_available"] = budget.min_available
                 elif apps[app].get("keep_lost") and apps[app]["replicas"] > 1:
-                    # Of other apps, successors start first.
+                    # Other apps need no warning, since their replacement replicas start first.
                     self._notes.append(Note(f"{_format_place(document)}.maxUnavailable", "ignored: use minAvailable"))
         for document in self._list_kind("HorizontalPodAutoscaler"):
             scaling = self._read_spec(document, Scaling)
@@ -567,7 +567,7 @@ class _Manifests:
                 yield policy.name, policy
 
     def _note_others(self) -> None:
-        """Add notes on the objects that have no counterpart."""
+        """Add a warning or refusal for each object of an unsupported kind."""
         known = {*APPS, "ConfigMap", "Secret", "Service", "Job", "CronJob", "PersistentVolumeClaim"}
         known |= {"PersistentVolume", "Ingress", "PodDisruptionBudget", "HorizontalPodAutoscaler", "NetworkPolicy"}
         known |= {"StorageClass"}
@@ -594,7 +594,10 @@ class _Manifests:
 
 
 def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
-    """Leave out the objects that Kubernetes made for others of `documents`: `kubectl get all -o yaml` prints both."""
+    """Drop objects that Kubernetes generated for other objects in `documents`.
+
+    `kubectl get all -o yaml` prints both.
+    """
     present = {(document["kind"], document["metadata"]["name"]) for document in documents}
     for document in documents:
         metadata = read_metadata(document)
@@ -606,13 +609,13 @@ def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
 
 
 def _ends(document: Document) -> bool:
-    """Return whether it is a pod that is not restarted after its success, as a job's."""
+    """Return whether the object is a Pod that runs to completion, like a Job's."""
     spec = document.get("spec")
     return document["kind"] == "Pod" and isinstance(spec, dict) and spec.get("restartPolicy") in ("Never", "OnFailure")
 
 
 def _has_token(pod: Pod, without_token: Collection[str]) -> bool:
-    """Return whether the pod gets a token for the Kubernetes API. It decides itself, or else its account."""
+    """Return whether the pod would get a Kubernetes API token. Its own setting overrides its service account's."""
     if pod.automount_service_account_token is not None:
         return pod.automount_service_account_token
     return pod.service_account_name not in without_token
@@ -623,11 +626,9 @@ def _format_place(document: Document) -> str:
 
 
 def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note]) -> None:
-    """Stop publishing the ports of domains.
+    """Stop publishing ports 80 and 443 of apps that have routes, since the nodes serve the domains there.
 
-    Ports 80 and 443 of apps with routes are those of services of type LoadBalancer.
-
-    In Kubernetes, these have an address of their own.
+    These ports come from Services of type LoadBalancer, which have their own address in Kubernetes.
     """
     for app, fields in apps.items():
         for port in fields["ports"] if fields.get("routes") else ():
@@ -638,7 +639,7 @@ def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note])
 
 
 def _map_traffic_policy(service: ServiceSettings) -> dict[str, Any]:
-    """Return the fields that `externalTrafficPolicy` gives the ports that the Service publishes."""
+    """Translate a Service's `externalTrafficPolicy` into fields of its published ports."""
     return {"mode": "host"} if service.external_traffic_policy == "Local" else {}
 
 

@@ -1,4 +1,4 @@
-"""The fields of Kubernetes objects that Hivemind honours, by their names in manifests."""
+"""Structs for the fields of Kubernetes objects that Hivemind supports, named as in manifests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Labels = dict[str, str | None]
 
 
 class _Object(Struct, frozen=True, kw_only=True, rename="camel"):
-    """For its other fields, see other_fields.py."""
+    """Base class of the Kubernetes structs. Fields that they do not declare are handled in other_fields.py."""
 
 
 class OwnerReference(_Object, frozen=True, kw_only=True):
@@ -129,7 +129,7 @@ class Capabilities(_Object, frozen=True, kw_only=True):
 
 
 class SecurityContext(_Object, frozen=True, kw_only=True):
-    """Of a container, or of all containers of a pod."""
+    """The security context of a container, or of all containers in a pod."""
 
     run_as_user: int | None = None
     run_as_group: int | None = None
@@ -200,7 +200,7 @@ class ConfigMapVolume(_Object, frozen=True, kw_only=True):
 
 
 class SecretVolume(_Object, frozen=True, kw_only=True):
-    """`name` is that of projected sources."""
+    """A volume that mounts a Secret. Projected sources use `name` instead of `secret_name`."""
 
     secret_name: str = ""
     name: str = ""
@@ -264,13 +264,13 @@ class LabelCondition(_Object, frozen=True, kw_only=True):
 
 
 class NodeTerm(_Object, frozen=True, kw_only=True):
-    """All conditions must hold."""
+    """A node selector term. A node must satisfy all its conditions."""
 
     match_expressions: list[LabelCondition] | None = None
 
 
 class NodeTerms(_Object, frozen=True, kw_only=True):
-    """One of the terms must hold."""
+    """A list of node selector terms. A node must satisfy at least one."""
 
     node_selector_terms: list[NodeTerm] = []
 
@@ -280,7 +280,7 @@ class NodeAffinity(_Object, frozen=True, kw_only=True):
 
 
 class PodAffinity(_Object, frozen=True, kw_only=True):
-    """The cluster spreads replicas over the nodes by itself."""
+    """Pod anti-affinity, which needs no fields because the cluster spreads replicas over nodes automatically."""
 
 
 class Affinity(_Object, frozen=True, kw_only=True):
@@ -337,14 +337,14 @@ class PersistentVolumeSettings(_Object, frozen=True, kw_only=True):
 
 
 class Claim(_Object, frozen=True, kw_only=True):
-    """A PersistentVolumeClaim, or the template of one."""
+    """A PersistentVolumeClaim, or a template for one."""
 
     metadata: Metadata = Metadata()
     spec: ClaimSettings = ClaimSettings()
 
 
 class Keys(_Object, frozen=True, kw_only=True):
-    """A ConfigMap or a Secret."""
+    """The data of a ConfigMap or a Secret."""
 
     data: dict[str, Text | None] | None = None
     string_data: dict[str, Text | None] | None = None
@@ -388,7 +388,7 @@ class Scaling(_Object, frozen=True, kw_only=True):
 
     @property
     def cpu_target(self) -> int | None:
-        """The wanted CPU use in percent of the request."""
+        """The target CPU utilisation, as a percentage of the CPU request."""
         of_cpu = (each.resource for each in self.metrics or () if each.resource and each.resource.name == "cpu")
         targets = (each.target.average_utilization or each.target_average_utilization for each in of_cpu)
         return self.target_cpu or next(targets, None)
@@ -521,7 +521,9 @@ class PolicyPort(_Object, frozen=True, kw_only=True):
 
 
 class PolicyRule(_Object, frozen=True, kw_only=True):
-    """A rule for one direction: `from_` of connections to the pods, or `to` of those that they open."""
+    """A NetworkPolicy rule. Ingress rules list their sources in `from_`, and egress rules their destinations in
+    `to`.
+    """
 
     from_: list[PolicyPeer] | None = field(default=None, name="from")
     to: list[PolicyPeer] | None = None

@@ -1,4 +1,4 @@
-"""Notes on the fields of Kubernetes objects that have no counterpart. Pure."""
+"""Warnings and refusals for the fields of Kubernetes objects that Hivemind does not support. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _WITHOUT_EFFECT = frozenset((
     "terminationMessagePolicy", "trafficDistribution", "ttlSecondsAfterFinished", "type",
     "unhealthyPodEvictionPolicy", "volumeMode",
 ))  # fmt: skip
-"""Those that the cluster decides by itself, or that only tune Kubernetes."""
+"""Fields that are ignored silently, because Hivemind decides these things itself or they only tune Kubernetes."""
 _DEFAULTS: Mapping[str, Any] = {
     "completionMode": "NonIndexed",
     "dnsPolicy": "ClusterFirst",
@@ -39,7 +39,10 @@ _ADVICE: Mapping[str, str] = {
 
 
 def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
-    """Yield notes on what `value`, the object at `place`, has beyond the fields of `kind`. It is valid for `kind`."""
+    """Yield warnings and refusals for the fields of `value` that the struct `kind` does not declare.
+
+    `value` is the object at `place`, and must already be valid for `kind`.
+    """
     ignored = []
     for path, name, given in _find_unknown(value, _describe(kind), ""):
         if name in _WITHOUT_EFFECT or given == _DEFAULTS.get(name):
@@ -56,12 +59,12 @@ def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
 
 @cache
 def _describe(kind: type[Struct]) -> inspect.Type:
-    """Resolving the annotations takes milliseconds, and a file may have hundreds of objects."""
+    """Return a struct's type info. Cached, since this takes milliseconds and a file may have hundreds of objects."""
     return inspect.type_info(kind)
 
 
 def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
-    """Yield path, name and value of each unknown field. Empty values are as if they were missing."""
+    """Yield (path, name, value) for each unknown field. Empty values are skipped."""
     for each in info.types if isinstance(info, inspect.UnionType) else (info,):
         each = each.type if isinstance(each, inspect.Metadata) else each
         if isinstance(each, inspect.StructType) and isinstance(value, Mapping):

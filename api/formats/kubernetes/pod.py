@@ -1,4 +1,4 @@
-"""Turns the containers and volumes of a pod into fields of an app or job. Pure."""
+"""Translates the containers and volumes of a Kubernetes pod into fields of an app or job. Pure."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _FACTS = {
 }
 _LABEL = re.compile(r"metadata\.(labels|annotations)\['([^']+)'\]")
 _REFERENCE = re.compile(r"\$(?:(\$)|\(([A-Za-z_][\w.-]*)\))")
-"""``$(NAME)``, or ``$$``, which Kubernetes reduces to one dollar sign anywhere."""
+"""Matches ``$(NAME)``, or ``$$``, which Kubernetes reduces to one dollar sign anywhere."""
 _OPERATING_SYSTEM = ("kubernetes.io/os", "beta.kubernetes.io/os")
 _CHOICES = {"In": "in", "NotIn": "notin"}
 _DEFAULT_MODE = 0o644
@@ -54,7 +54,10 @@ _PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
 
 
 class PodMapping:
-    """The fields of the spec for one pod. `notes` has what the app does otherwise. Methods raise TooLarge."""
+    """Translator from one pod to the fields of an app or job spec. Methods may raise TooLarge.
+
+    `notes` collects warnings and refusals for anything that behaves differently than on Kubernetes.
+    """
 
     def __init__(
         self, place: str, pod: Pod, labels: Labels, contents: Contents, claims: frozenset[str], allowance: Allowance
@@ -73,7 +76,7 @@ class PodMapping:
         self.notes.append(Note(f"{self._place}.{field}", message, refused))
 
     def _parse_quantity(self, field: str, value: str | float) -> float:
-        """Parse a quantity; 0 if it is malformed, which a note says."""
+        """Parse a quantity. If it is malformed, record a refusal and return 0."""
         try:
             return parse_quantity(value)
         except ValueError as error:
@@ -84,7 +87,7 @@ class PodMapping:
         pod = self._pod
         main, *sides = pod.containers
         inits = pod.init_containers or []
-        # Init containers that are restarted are sidecars, which start before the others.
+        # Init containers with restartPolicy Always are sidecars, which start before the other containers.
         early = [container for container in inits if container.restart_policy == "Always"]
         context = pod.security_context or SecurityContext()
         fields: dict[str, Any] = {
@@ -121,7 +124,7 @@ class PodMapping:
                 yield f"{_translate_node_label(name)}={value}"
 
     def _map_required_nodes(self) -> Iterator[str]:
-        """Yield the terms of the pod's node affinity, if nodes can be chosen by them."""
+        """Yield the terms of the pod's required node affinity, if Hivemind can express them."""
         affinity = self._pod.affinity
         required = None if affinity is None or affinity.node_affinity is None else affinity.node_affinity.required
         if required is None:
@@ -135,7 +138,9 @@ class PodMapping:
                 yield f"{_translate_node_label(each.key)} {_CHOICES[each.operator]} ({', '.join(each.values or ())})"
 
     def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
-        """Return the ports of all containers, which share an address. A name belongs to the first port that has it."""
+        """Return the ports of all containers, which share one address. Only the first port with a given name keeps
+        it.
+        """
         ports: list[dict[str, Any]] = []
         names: set[tuple[str, str]] = set()
         for port in (port for container in containers for port in container.ports or ()):
@@ -200,7 +205,7 @@ class PodMapping:
     def _map_variables(
         self, place: str, container: Container
     ) -> tuple[dict[str, str], dict[str, str], list[dict[str, Any]]]:
-        """Return the container's `env`, `env_fields`, and the secrets that are variables."""
+        """Return the container's `env`, its `env_fields`, and the secrets that are exposed as variables."""
         env: dict[str, str] = {}
         facts: dict[str, str] = {}
         secrets: dict[str, dict[str, Any]] = {}
@@ -270,7 +275,7 @@ class PodMapping:
         return None if words is None else [self._expand_references(place, word, env, secrets) for word in words]
 
     def _expand_references(self, place: str, text: str, env: Mapping[str, str], secrets: Collection[str]) -> str:
-        """Return `text` with the values of variables for ``$(NAME)``. Unknown names stay: a shell may run them."""
+        """Expand ``$(NAME)`` in `text`. Unknown names are left alone, since they may be shell command substitutions."""
 
         def value(match: re.Match[str]) -> str:
             if match[1]:
@@ -296,7 +301,7 @@ class PodMapping:
     # -- files
 
     def _expand_sub_path(self, place: str, mount: Mount, env: Mapping[str, str]) -> Mount:
-        """Return `mount` with the `sub_path` that its expression gives."""
+        """Return `mount` with `sub_path` set to its expanded `subPathExpr`."""
         if not mount.sub_path_expr:
             return mount
         spend = self._allowance.spend_text
@@ -338,14 +343,14 @@ class PodMapping:
                 for field, value in self._map_files(where, volume, mount, path):
                     fields[field].append(value)
         for field in ("secrets", "configs"):
-            # Of several sources with one path, the last one counts.
+            # If several sources have the same path, the last one wins.
             fields[field] = list({each["target"]: each for each in fields[field]}.values())
         return fields
 
     def _map_files(
         self, place: str, volume: PodVolume, mount: Mount, path: str
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yield the fields and values that show a configMap, secret or projected volume at `path`."""
+        """Yield the (field, value) pairs that mount a configMap, secret or projected volume at `path`."""
         files = list(self._list_files(place, volume))
         if not files and not _is_optional(volume):
             self._note(place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
@@ -368,16 +373,16 @@ class PodMapping:
             yield "data_directories", {"mount_path": path, "empty": empty}
 
     def _map_access(self, mode: int | None) -> dict[str, Any]:
-        """Return the permissions of a file. The pod's `fsGroup` may always read it."""
+        """Return the mode and group of a mounted file. The pod's `fsGroup` may always read it."""
         mode = _DEFAULT_MODE if mode is None else mode & 0o777
         group = (self._pod.security_context or SecurityContext()).fs_group
         if group is None:
             return {"mode": f"0{mode:03o}"}
-        # Only a daemon that is root can set the group, so it is set only where it decides who may read.
+        # Only a daemon running as root can set the group, so set it only where it affects who may read.
         return {"mode": f"0{mode | 0o440:03o}", **({} if mode & 0o004 else {"gid": group})}
 
     def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, Content, str, int | None]]:
-        """Yield field, content, relative path and mode of each file of a configMap, secret or projected volume."""
+        """Yield (field, content, relative path, mode) for each file of a configMap, secret or projected volume."""
         sources: list[ConfigMapVolume | SecretVolume | None] = [volume.config_map, volume.secret]
         default = None
         if volume.projected is not None:
@@ -403,7 +408,7 @@ class PodMapping:
                     self._note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
 
     def _map_scratch(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
-        """Return an emptyDir. Its parts are directories of their own, unless a container mounts it whole."""
+        """Translate an emptyDir mount into a scratch mount. Each subPath becomes a separate scratch directory."""
         part = re.sub(r"[^a-z0-9._-]", "-", (mount.sub_path or "").lower()).strip("._-")
         memory = volume.empty_dir is not None and volume.empty_dir.medium == "Memory"
         size = volume.empty_dir.size_limit if memory and volume.empty_dir is not None else None
@@ -411,7 +416,7 @@ class PodMapping:
         limit = None if size is None else int(self._parse_quantity(where, size))
         return {"name": name, "mount_path": path, **_drop_unset(memory=memory, size=limit or None)}
 
-    # -- checks, resources, rights
+    # -- probes, resources, security
 
     def _map_probe(self, place: str, container: Container, probe: Probe | None) -> dict[str, Any] | None:
         if probe is None:
@@ -456,14 +461,14 @@ class PodMapping:
             devices = [name for name in amounts if "/" in name and not name.endswith("/gpu")]
             if devices:
                 self._note(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
-        # Kubernetes takes the limit where a request is missing.
+        # Kubernetes uses the limit as the request if no request is given.
         for name in ("cpu", "memory"):
             if name not in fields and f"{name}_limit" in fields:
                 fields[name] = fields[f"{name}_limit"]
         return fields
 
     def _map_gpus(self, place: str, resources: Limits) -> dict[str, Any]:
-        """Map ``nvidia.com/gpu`` and its kin, whose names are also their kinds in CDI."""
+        """Translate GPU resources such as ``nvidia.com/gpu``, whose names are also their CDI device kinds."""
         counts = [
             (name.removesuffix("/gpu"), self._parse_quantity(place, amount))
             for amounts in (resources.requests, resources.limits)
@@ -481,8 +486,10 @@ class PodMapping:
         return {"gpus": int(count), "gpu_vendor": vendor}
 
     def _read_resource(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
-        """Return ``limits.cpu`` in whole cores, ``limits.memory`` in bytes, or either in the unit `divisor`, rounded
-        up."""
+        """Resolve a `resourceFieldRef`, such as ``limits.cpu`` in cores or ``limits.memory`` in bytes.
+
+        The value is divided by `divisor`, if given, and rounded up.
+        """
         kind, _, resource = reference.resource.partition(".")
         limits, requests = resources.limits or {}, resources.requests or {}
         amount = {**limits, **requests}.get(resource, 0) if kind == "requests" else limits.get(resource)
@@ -518,7 +525,7 @@ class PodMapping:
 
 
 def _drop_unset(**fields: Any) -> dict[str, Any]:
-    """Return the fields with a value. 0 is one: the group of root."""
+    """Return the fields that are set. 0 counts as set, since it is root's group ID."""
     return {name: value for name, value in fields.items() if value is not False and value not in (None, [], "")}
 
 
@@ -538,7 +545,7 @@ def _is_optional(volume: PodVolume) -> bool:
 
 
 def _resolve_port_number(port: int | str, container: Container) -> int | str:
-    """Return the number of a port that `container` may have named."""
+    """Resolve a named port of `container` to its number. An unknown name is returned unchanged."""
     if isinstance(port, str) and is_count(port):
         return int(port)
     return next((each.container_port for each in container.ports or () if each.name == port), port)

@@ -1,4 +1,4 @@
-"""Turns NetworkPolicies into network policies of the cluster. Pure."""
+"""Translates Kubernetes NetworkPolicies into Hivemind network policies. Pure."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from consensus.model.namespace import name_from
 from consensus.model.network_policy import NAMESPACE_LABEL, LabelExpression
 
 PortNumbers = Callable[[str, str], Sequence[int]]
-"""The numbers of the container ports that have a name, by protocol and name."""
+"""A function that returns the numbers of the container ports with a given protocol and name."""
 
 
 class NotCarried(Exception):
-    """The policy needs something that network policies do not have. The text names the field."""
+    """A NetworkPolicy uses a feature that Hivemind's policies lack. The message names the field."""
 
 
 def make_policy_name(namespace: str, name: str) -> str:
-    """Return the cluster's name for a namespace's policy. Names of network policies are those of the whole cluster."""
+    """Return the cluster-wide name for a namespace's policy, since Hivemind's policy names are not namespaced."""
     return name_from(f"{namespace}.{name}")
 
 
@@ -56,7 +56,7 @@ def translate_policy(namespace: str, name: str, policy: PolicySettings, port_num
 
 
 def _translate_rule(place: str, rule: PolicyRule, peers_field: str, port_numbers: PortNumbers) -> dict[str, Any] | None:
-    """Translate a rule; None if its peers select nothing, because it then allows nothing."""
+    """Translate a rule, or return None if its peers select nothing, because it then allows nothing."""
     given = (rule.from_ if peers_field == "from" else rule.to) or ()
     peers = [found for i, peer in enumerate(given) for found in _translate_peers(f"{place}.{peers_field}[{i}]", peer)]
     if given and not peers:
@@ -79,14 +79,14 @@ def _translate_peers(place: str, peer: PolicyPeer) -> Iterator[Mapping[str, Any]
         return
     conditions = list(_translate_expressions(f"{place}.namespaceSelector", peer.namespace_selector))
     conditions += [_is(key, value) for key, value in (peer.namespace_selector.match_labels or {}).items()]
-    # Namespaces have no label but their name.
+    # The only label that a namespace has is its name.
     if all(each.key == NAMESPACE_LABEL or each.holds({}) for each in conditions):
         own = [each for each in conditions if each.key == NAMESPACE_LABEL]
         yield {"selector": _select_in_namespaces(pods, own)}
 
 
 def _select_in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression]) -> dict[str, Any]:
-    """Return the selector for the pods of those namespaces whose name meets the conditions."""
+    """Return a selector for `pods` in the namespaces whose names meet the conditions."""
     match conditions:
         case [LabelExpression(operator="In", values=[name])]:
             return {**pods, "namespace": name}

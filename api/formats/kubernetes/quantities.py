@@ -1,4 +1,6 @@
-"""Quantities of Kubernetes: ``100m`` CPU, ``128Mi`` and ``1G`` of memory. Unlike ours, ``1G`` is 10⁹ bytes.
+"""Parses Kubernetes quantities, such as ``100m`` of CPU or ``128Mi`` of memory.
+
+Unlike in Hivemind's own sizes, ``1G`` is 10⁹ bytes.
 
 https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/quantity/
 """

@@ -1,4 +1,8 @@
-"""Fills secret variables into the fields of manifests in which nodes expand no references. Pure."""
+"""Substitutes the values of secret variables into manifest fields that cannot hold references. Pure.
+
+A secret variable normally stays a reference, which the node expands when it starts the container. That works only in
+some fields.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +23,10 @@ from consensus.model.secret_references import GROWTH, describe_shown, fill, list
 def translate_filled(
     objects: Sequence[Any], secret_values: Mapping[str, str], translate: Callable[[Sequence[Any]], Wanted]
 ) -> Wanted:
-    """Translate `objects` with `secret_values`, by variable name, in the fields that cannot hide them.
+    """Substitute `secret_values` into the fields that cannot hold references, then translate `objects`.
 
-    The notes name these fields, and quote no value. Raises TooLarge.
+    `secret_values` is keyed by variable name. The resulting notes name the affected fields, but never quote a value.
+    Raises TooLarge.
     """
     if not secret_values:
         return translate(objects)
@@ -45,7 +50,7 @@ def translate_filled(
 
 
 def _can_keep_reference(kind: object, path: FieldPath) -> bool:
-    """Return whether the field becomes one in which references are expanded, selects by one, or has no effect."""
+    """Return whether a field may keep a reference: nodes expand it there, or it is a selector, or it is ignored."""
     match path:
         case ("data" | "stringData", _):
             return kind in ("ConfigMap", "Secret")

@@ -1,4 +1,4 @@
-"""Volumes for PersistentVolumeClaims and NFS shares. Pure."""
+"""Translates Kubernetes PersistentVolumeClaims and NFS shares into Hivemind volumes. Pure."""
 
 from __future__ import annotations
 
@@ -21,9 +21,13 @@ def make_claimed_volumes(
     classes: StorageClasses,
     notes: list[Note],
 ) -> Iterator[tuple[Volume, PolicyRequest | None]]:
-    """Yield a volume for each of `claims`: the `persistent` one that fits, or else a local one with its copies."""
+    """Yield a volume and its replication policy, if any, for each of `claims`.
+
+    A claim binds to a matching PersistentVolume in `persistent`, or else gets a local volume with its storage class's
+    policy.
+    """
     free = dict(persistent)
-    # Those that name a volume come first.
+    # Claims that name a volume are bound first.
     for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
         place = f"PersistentVolumeClaim {name}"
         found, request = _find_fitting(name, claim, free), None
@@ -48,7 +52,7 @@ def make_claimed_volumes(
 
 
 def make_share_volume(namespace: str, share: Share) -> Volume:
-    """Return the volume for a share that pods name without a claim. All of them use the same one."""
+    """Return the volume for an NFS share that pods mount without a claim. All such pods get the same volume."""
     name = name_from(f"{share.server}{share.path}".replace("/", "."))
     return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
 

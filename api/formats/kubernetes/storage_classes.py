@@ -1,6 +1,6 @@
-"""Storage classes, which give claims copies on other nodes. Pure.
+"""Kubernetes storage classes, which select how a claim's volume is replicated to other nodes. Pure.
 
-The cluster stores no classes. A claim names a built-in one, or a StorageClass of the same manifests.
+The cluster does not store classes. A claim names either a built-in class, or a StorageClass in the same manifests.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _EXPECTED = (
 
 
 class StorageClasses:
-    """The built-in classes and those in `documents`. Problems are added to `notes`."""
+    """The built-in storage classes plus those defined in `documents`. Problems are appended to `notes`."""
 
     def __init__(self, documents: Iterable[Mapping[str, Any]], notes: list[Note]) -> None:
         self._notes = notes
@@ -48,9 +48,9 @@ class StorageClasses:
                 self._default = name
 
     def find_request(self, name: str | None, place: str) -> PolicyRequest | None:
-        """Return what the class asks for the claim at `place`; None for the classes of other systems.
+        """Return the volume policy that class `name` requests for the claim at `place`; None for a foreign class.
 
-        `name` is None for the default class, and "" for none.
+        A `name` of None means the default class, and "" means no class.
         """
         name = self._default if name is None else name
         if name is None:
@@ -61,6 +61,6 @@ class StorageClasses:
         return self._requests.get(name)
 
     def note_unused(self) -> None:
-        """Call this after `find_request` for all claims."""
+        """Warn about the classes that no claim uses. Call this after `find_request` has run for all claims."""
         message = "ignored: it applies only to claims in the same manifests, and none of these has it"
         self._notes += [Note(f"StorageClass {name}", message) for name in self._unused]

@@ -1,4 +1,4 @@
-"""Translates manifests that read ConfigMaps and Secrets of the cluster, which other users may have written."""
+"""Guards against privilege escalation when manifests read stored ConfigMaps and Secrets that others wrote."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ from consensus.queries.delegates import has_power
 
 
 def translate_with_stored(call: Call, namespace: str, translate: Callable[[Contents], Wanted]) -> Wanted:
-    """Return the result of `translate`. This blocks.
+    """Call `translate` with the namespace's stored ConfigMaps and Secrets, and return its result. Blocks.
 
-    If a container with power over its node depends on a key that somebody without that power wrote, the request gets
-    that author's rights. The guard of mounted data is not enough: `envFrom` copies values, and takes new keys, too.
+    If a container with privileged access to its node depends on a key written by a user without such access, the
+    request is limited to that author's permissions. The check on mounted data is not enough, because `envFrom` copies
+    values and also picks up new keys.
     """
     state = call.state
     wanted = translate(list_existing_contents(state, namespace))

@@ -1,8 +1,8 @@
-"""Cancels the app's task when the client disconnects, and closes the queue of incoming messages when the app ends.
+"""Cancels an ASGI app's task when its client disconnects, and closes its message queue when it ends.
 
-hypercorn only sends the app a disconnect message, so that an app would need a second task for each request to receive
-it. And hypercorn leaves the message queue open when the app has ended, so that the connection waits forever once the
-queue is full.
+hypercorn only sends the app a disconnect message, so the app would need a second task per request to receive it.
+hypercorn also leaves the message queue open after the app has ended, so the connection hangs forever once the queue is
+full.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Send = Callable[[ASGISendEvent | None], Awaitable[None]]
 
 
 class AppTasks(TaskGroup):
-    """The tasks of one connection."""
+    """The task group that runs the ASGI app for one connection's requests."""
 
     async def spawn_app(
         self, app: AppWrapper, config: Config, scope: Scope, send: Send

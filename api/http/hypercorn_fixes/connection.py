@@ -1,8 +1,9 @@
-"""A client's connection, with a deadline for every operation.
+"""An HTTP server connection with a deadline on every operation.
 
-hypercorn 0.18 shields its sends without a time limit, so that a client that stops reading blocks the shutdown forever.
-It starts no idle timer after a request (see early_answers.py). And it waits for the head of a request as long as a byte
-arrives now and then. Here sending, receiving a head and being idle have deadlines, and `abort` ends everything at once.
+hypercorn 0.18 shields its sends without a time limit, so a client that stops reading blocks the shutdown forever. It
+starts no idle timer after a request (see early_answers.py). It also keeps waiting for a request's headers as long as an
+occasional byte arrives. Here, sending, receiving headers and being idle all have deadlines, and `abort` ends everything
+immediately.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 64 * 1024
 LINGER_S = 1.0
 BULK_BYTES = 1 << 20
-"""A connection that has sent this much gets a longer send queue. The many others need little of the kernel's memory."""
+"""A connection gets a longer send queue after sending this many bytes. The many others use little kernel memory."""
 
 _TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request begins with it."""
@@ -37,12 +38,12 @@ Stream = trio.SocketStream | trio.SSLStream[trio.SocketStream]
 
 
 class Tls(Struct, frozen=True, kw_only=True):
-    """How a port speaks TLS.
+    """The TLS settings of a listening port.
 
     Attributes:
-        context: returns the context for a new connection, so that certificates can change. It may wait for the first
-            certificate.
-        also_plain: whether the port also answers clients that begin without TLS.
+        context: returns the SSL context for each new connection, so that certificates can change. It may wait for the
+            first certificate.
+        also_plain: whether the port also accepts clients that do not use TLS.
     """
 
     context: Callable[[], Awaitable[ssl.SSLContext]]
@@ -50,13 +51,14 @@ class Tls(Struct, frozen=True, kw_only=True):
 
 
 class ConnectionLimits(Struct, frozen=True, kw_only=True):
-    """Times in seconds.
+    """Timeouts and size limits for a connection. Times are in seconds.
 
     Attributes:
-        idle_timeout_s: how long a persistent connection may be silent between requests.
-        head_timeout_s: how long the head of a request may take, from connecting or from its first byte.
-        drain_timeout_s: how long receiving the rest of an unread body may take.
-        send_timeout_s: how long a client may take to accept 64 KiB of an answer.
+        idle_timeout_s: how long a persistent connection may be idle between requests.
+        head_timeout_s: how long a request's headers may take to arrive, from the connection's start or from their first
+            byte.
+        drain_timeout_s: how long discarding the rest of an unread body may take.
+        send_timeout_s: how long a client may take to accept 64 KiB of a response.
         body_limit_bytes: see Http11.
     """
 
@@ -102,13 +104,13 @@ class Connection:
             return
         finally:
             self._socket.close()
-            # Without reference cycles, the connection and its last request are freed at once.
+            # Break reference cycles, so that the connection and its last request are freed immediately.
             if self._protocol is not None:
                 self._protocol.release()
                 self._protocol = None
 
     async def _open(self, tls: Tls) -> None:
-        """Do the TLS handshake, unless the client begins with plain HTTP and may do so."""
+        """Perform the TLS handshake, unless the client starts with plain HTTP and the port allows that."""
         if tls.also_plain and await self._socket.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
             return
         assert isinstance(self._stream, trio.SocketStream)
@@ -122,7 +124,7 @@ class Connection:
                 await self._open(self._tls)
             if self._opening.cancel_called:
                 return
-        # Before the task group, which would wrap the OSError for a client that has reset the connection already.
+        # Do this outside the task group, which would wrap the OSError if the client has already reset the connection.
         client = parse_socket_addr(self._socket.family, self._socket.getpeername())
         async with AppTasks() as task_group:
             self._protocol = Http11(
@@ -146,11 +148,11 @@ class Connection:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the connection waits for the first byte of a request."""
+        """Whether the connection is waiting for the first byte of a request."""
         return self._idle and not self._in_head
 
     def finish(self) -> None:
-        """Close for the shutdown: now if no request is in flight, else after the response (`context.terminated`)."""
+        """Close gracefully for a shutdown: now if idle, or else after the current response (`context.terminated`)."""
         if self._idle:
             self._opening.cancel()
             self._set_deadline(0)
@@ -181,7 +183,7 @@ class Connection:
         await protocol.handle(Closed())
 
     async def _receive(self) -> bytes:
-        """Return the next bytes from the client; b"" at the end."""
+        """Return the next bytes from the client, or b"" at the end of the stream."""
         try:
             return bytes(await self._stream.receive_some(RECEIVE_BYTES))
         except (trio.BrokenResourceError, trio.ClosedResourceError):
@@ -206,7 +208,7 @@ class Connection:
         if self._sent_bytes < BULK_BYTES <= self._sent_bytes + len(data):
             widen_send_queue(self._socket)
         self._sent_bytes += len(data)
-        # Shielded, because half a response would break the connection. Each piece has its own deadline, so that a large
+        # Shielded, because half a response would break the connection. Each chunk has its own deadline, so that a large
         # response can reach a slow client that keeps reading.
         with trio.CancelScope(shield=True) as scope:
             async with self._send_lock:
@@ -224,7 +226,7 @@ class Connection:
             await self._protocol.handle(Closed())
 
     async def _close(self) -> None:
-        """Close the sending side. `_read` continues until the client closes its side, at most for `LINGER_S`."""
+        """Close the sending side. `_read` continues until the client closes its side, for at most `LINGER_S`."""
         if self._closing:
             return
         self._set_deadline(LINGER_S)

@@ -1,4 +1,4 @@
-"""HTTP/1.1 on one connection, with responses that may be sent before the request's body was read.
+"""An HTTP/1.1 protocol handler that can send a response before the request's body has been read.
 
 If a body was not read, hypercorn 0.18 closes the connection with a reset, so that the client may lose the response.
 Here the rest of the body is read and discarded, within limits, so that the connection can be used again.
@@ -29,11 +29,11 @@ from api.http.responses import JSON, encode_error
 MAX_DRAINED_BYTES = 256 * 1024 * 1024
 BodyLimit = Callable[[str, str], int | None]
 SEND_RAW = "hivemind.send_raw"
-"""The key of `Http11._send_raw` in the state of the ASGI scope."""
+"""The key under which the ASGI scope's state exposes `Http11._send_raw`."""
 
 
 class Http11(H11Protocol):
-    """The protocol of one connection.
+    """The HTTP/1.1 state machine of one connection.
 
     Args:
         body_limit_bytes: returns the limit for a method and a path, or None for no limit. A client that sends
@@ -81,26 +81,26 @@ class Http11(H11Protocol):
         """Break the reference cycles of a connection that has ended."""
         self.connection_state.clear()
         stream, self.stream, self._websocket = self.stream or self._websocket, None, None
-        # The parser of wsproto keeps a generator of its own method. A refused WebSocket has no `connection`.
+        # wsproto's parser holds a generator that refers back to it. A refused WebSocket has no `connection`.
         if isinstance(stream, WSStream) and hasattr(stream, "connection"):
             stream.connection._proto._parse_more.close()
 
     async def _send_raw(self, data: bytes) -> None:
         """Write complete, encoded frames to the connection of an accepted WebSocket.
 
-        This saves the CPU time of wsproto, whose own frames (pong, close) cannot interrupt a write.
+        Bypassing wsproto saves CPU time. wsproto's own frames (pong, close) cannot interleave with such a write.
         """
         if not self._closed:
             await self.send(RawData(data))
 
     async def refuse(self, status_code: int) -> None:
-        """Answer data that is not a complete request with an error, and close the connection."""
+        """Respond to a malformed or incomplete request with an error, and close the connection."""
         if self.stream is None and self.connection.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             await self._send_error_response(status_code)
         await self.send(Closed())
 
     async def _send_h11_event(self, event: H11SendableEvent) -> None:
-        """Send an event. The head of a response with Content-Length is held back and sent together with the body.
+        """Send an h11 event, buffering the headers of a response with Content-Length until its body is sent.
 
         A small response thus takes one write and one packet.
         """
@@ -171,7 +171,7 @@ class Http11(H11Protocol):
         return limit is not None and int(length) > limit
 
     async def _drain(self, event: h11.Data | h11.EndOfMessage) -> bool:
-        """Discard a part of the body. Returns whether the connection stays open."""
+        """Discard one chunk of an unread body. Returns whether the connection stays open."""
         if isinstance(event, h11.Data):
             self._drained_bytes = (self._drained_bytes or 0) + len(event.data)
             if self._drained_bytes <= MAX_DRAINED_BYTES:

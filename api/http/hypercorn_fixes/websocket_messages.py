@@ -14,7 +14,10 @@ from quart_trio.asgi import TrioASGIWebsocketConnection
 from quart_trio.wrappers import TrioWebsocket
 
 MAX_UNREAD = 10
-"""The number of unread messages in quart-trio's queue. More wait in hypercorn's queue, then in the socket buffers."""
+"""The maximum number of unread messages in quart-trio's queue.
+
+Further messages wait in hypercorn's queue, and then in the socket buffers.
+"""
 _ROOM = "hivemind.room"
 
 
@@ -38,7 +41,7 @@ class WebsocketConnection(TrioASGIWebsocketConnection):
             elif event["type"] == "websocket.receive":
                 await _room(self.scope).acquire()
                 if event.get("bytes") == b"":
-                    # The library passes the value of "text" on without a check of its type.
+                    # The library passes on the value of "text" without checking its type.
                     return {"type": "websocket.receive", "bytes": None, "text": b""}  # type: ignore[typeddict-item]
             return event
 

@@ -1,17 +1,17 @@
-"""Loads compose projects as ``docker compose config`` does, with the contents of their local files.
+"""Loads compose projects as ``docker compose config`` does, including the contents of their local files.
 
-loading.py        files, `include`, `extends`, profiles and variables as one project
-documents.py      YAML; interpolation.py: variable interpolation; env_file.py: .env files
-canonical.py      long forms and types, with scalars.py, ports.py and volumes.py
-references.py     the references that stand for secret variables
+loading.py        combines files, `include`, `extends`, profiles and variables into one project
+documents.py      YAML parsing; interpolation.py: variable interpolation; env_file.py: .env files
+canonical.py      expands short syntax and converts types, with scalars.py, ports.py and volumes.py
+references.py     the placeholders that stand for secret variables
 merging.py        merges override files
-local_files.py    files of the project's folder, which nodes do not have
-mount_layout.py   which of these files are in volumes
-sources.py        the files as they are written, for later changes
+local_files.py    embeds files from the project's folder, since nodes do not have them
+mount_layout.py   decides which of those files go into volumes
+sources.py        the unparsed source files, kept for later changes
 build_secrets.py  the secrets that builds mount
-built_images.py   the names of images that services build
-inherited_volumes.py   writes out `volumes_from`
+built_images.py   the names of the images that services build
+inherited_volumes.py  expands `volumes_from`
 errors.py         `ComposeError`
 
-Variable values keep their text: ``0755`` stays ``0755``, where docker compose makes it 493.
+Variable values keep their original text: ``0755`` stays ``0755``, whereas docker compose converts it to 493.
 """

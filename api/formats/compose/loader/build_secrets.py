@@ -1,4 +1,7 @@
-"""The secrets that builds mount. They go only to the node that builds, unless a container uses them, too."""
+"""Handles the compose secrets that image builds mount.
+
+They are sent only to the build node, unless a container also uses them.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,10 @@ def drop_build_secrets(project: Project) -> Project:
 
 
 def make_secret_readers(project: Project, decrypt: Decrypt) -> dict[str, Callable[[], bytes | None]]:
-    """Return the value of `Project.build_secrets`. `decrypt` gets the file of a secret with its content."""
+    """Return a function for reading each build secret, as the value of `Project.build_secrets`.
+
+    `decrypt` is called with a secret file's path and content.
+    """
     defined = project.document.get("secrets", {})
     return {
         name: partial(_read_secret, name, defined[name], project.variables, decrypt)

@@ -1,10 +1,10 @@
-"""Writes out the short forms of a compose file, and gives values their types.
+"""Normalises a compose file by expanding its short syntax and converting values to their types.
 
 The result has the shape of ``docker compose config --format json``. Keys that begin with ``x-`` are dropped, except
-`x-hivemind` of services, of volumes and at the top, and unknown ones are errors.
+`x-hivemind` in services, in volumes and at the top level. Other unknown keys are errors.
 
-A text with a reference to a secret variable is converted later, by `convert_deferred`. Until then, a number, size or
-flag stays a text, and a port, mount or device has its short form in the field `short`.
+A string that refers to a secret variable is converted later, by `convert_deferred`. Until then, a number, size or
+boolean stays a string, and a port, mount or device keeps its short syntax in the field `short`.
 """
 
 from __future__ import annotations
@@ -39,25 +39,25 @@ from api.formats.compose.loader.volumes import expand_volume, resolve_path
 from consensus.model.secret_references import REFERENCE
 
 Convert = Callable[[Any, str, Path], Any]
-"""Takes a value, its place for messages, and the folder of its file."""
+"""A converter. It takes a value, the value's location for error messages, and the folder of its file."""
 _SHORT = "short"
 _NO_FOLDER = Path("/")
 
 
 def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
-    """Return `document` with long forms only. Relative paths in it are below `folder`. Raises ComposeError."""
+    """Return `document` in long syntax only, with relative paths resolved against `folder`. Raises ComposeError."""
     return _convert_fields(document, "", folder, _PROJECT)
 
 
 def convert_deferred(section: str, name: str | int, key: str | int, value: Any) -> Any:
-    """Return the field `key` of an item of a canonical document, once its references are filled in.
+    """Convert the field `key` of a canonical document's item, now that its secret values are substituted.
 
     Raises ComposeError.
     """
     place = f"{section}.{name}.{key}"
     if section != "services":
         return _FLAG(value, place, _NO_FOLDER) if key in ("external", "internal") else value
-    # Mounted files have only texts, and further fields of the loader.
+    # Secret and config mounts contain only strings, plus extra fields that the loader added.
     if key in ("secrets", "configs") or str(key).startswith("x-"):
         return value
     if key in ("ports", "volumes", "devices") and isinstance(value, list):
@@ -82,7 +82,10 @@ def _make_scalar_converter(convert: Callable[[Any, str], Any]) -> Convert:
 
 
 def _make_typed_converter(convert: Callable[[Any, str], Any]) -> Convert:
-    """Return a number, size or flag. It keeps a text with a reference, and a value that is converted already."""
+    """Build a converter for a number, size or boolean.
+
+    It leaves strings with a secret reference, and already converted values, unchanged.
+    """
     return lambda value, place, folder: (
         value if isinstance(value, int | float) or has_reference(value) else convert(value, place)
     )
@@ -116,7 +119,7 @@ def _make_object_converter(**known: Convert) -> Convert:
 
 
 def _make_map_converter(convert: Convert) -> Convert:
-    """Return a mapping from names to values of one kind. A name may have no value."""
+    """Build a converter for a mapping from names to values of one kind. A name may have no value."""
 
     def converted(value: Any, place: str, folder: Path) -> dict[str, Any]:
         result = {}
@@ -135,7 +138,7 @@ def _list(convert: Convert) -> Convert:
 
 
 def _allow_text(field: str, long: Convert, *, is_required: bool = True) -> Convert:
-    """Return an object that may also be written as the text of one of its fields."""
+    """Build a converter for an object that may also be written as a string, which then sets `field`."""
 
     def converted(value: Any, place: str, folder: Path) -> Any:
         found = long({field: value} if isinstance(value, str) else value, place, folder)
@@ -155,7 +158,7 @@ def _convert_path(value: Any, place: str, folder: Path) -> str:
 
 
 def _convert_context(value: Any, place: str, folder: Path) -> str:
-    """Return a directory, or the address of a repository."""
+    """Convert a build context: resolve a directory, and leave a repository URL unchanged."""
     context = parse_text(value, place)
     return context if is_remote(context) else resolve_path(context, folder)
 
@@ -168,7 +171,7 @@ def _convert_named_contexts(value: Any, place: str, folder: Path) -> dict[str, A
 
 
 def _convert_ssh(value: Any, place: str, folder: Path) -> list[str]:
-    """Convert to ``ID=PATH``, or only the ID for the user's agent."""
+    """Convert `ssh` entries to ``ID=PATH``, or to a bare ID for the user's SSH agent."""
     return [
         f"{name}={resolve_path(path, folder)}" if path else name
         for name, path in parse_pairs(value, place).items()
@@ -177,7 +180,7 @@ def _convert_ssh(value: Any, place: str, folder: Path) -> list[str]:
 
 
 def _accept_anything(value: Any, place: str, folder: Path) -> Any:
-    """Return a value that is not honoured, but may be given."""
+    """Return `value` unchanged, for keys that are accepted without validation here."""
     return value
 
 
@@ -186,7 +189,7 @@ def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]
     for i, item in enumerate(parse_items(value, place)):
         where = f"{place}[{i}]"
         if has_reference(item):
-            # With its target, the port can be suggested for a domain.
+            # Record the target, so that the port can still be suggested for a domain.
             target = re.search(r":([0-9]{1,5})(/tcp)?\Z", item)
             ports.append({_SHORT: item, **({"target": int(target[1])} if target else {})})
         elif isinstance(item, str):
@@ -207,12 +210,15 @@ def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]
         if "target" not in mount:
             raise ComposeError(f"{where}.target: required, but missing")
         mounts.append(mount)
-    # As between files, the last mount at a path replaces the earlier ones.
+    # As when merging files, the last mount at a path replaces the earlier ones.
     return list({mount["target"]: mount for mount in mounts}.values())
 
 
 def _expand_mount(short: str, place: str, folder: Path) -> dict[str, Any]:
-    """Only the value of a reference tells whether a source is a path or a volume, and what a mode is."""
+    """Expand a mount's short syntax, unless its source or mode is a secret reference.
+
+    Only the reference's value shows whether the source is a path or a volume, and what the mode is.
+    """
     source, *rest = short.split(":")
     if not (REFERENCE.match(source) or any(map(has_reference, rest[1:]))):
         return expand_volume(short, place, folder)
@@ -242,7 +248,9 @@ def _depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
 
 
 def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
-    """Convert extra hosts to ``name=address``. IPv6 addresses have colons, so only the first one separates."""
+    """Convert extra hosts to ``name=address``. Only the first colon is a separator, since IPv6 addresses have
+    colons.
+    """
     if isinstance(value, list):
         hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_texts(value, place)]
     else:
@@ -279,7 +287,10 @@ def _convert_service_networks(value: Any, place: str, folder: Path) -> dict[str,
 
 
 def _make_external_converter(**known: Convert) -> Convert:
-    """Return an object that exists outside of the project if it is `external`, where old files have its name."""
+    """Build a converter for a top-level object that may be `external`.
+
+    It also accepts the legacy syntax, in which `external` is a mapping with the object's name.
+    """
     convert = _make_object_converter(name=_TEXT, external=_FLAG, labels=_LABELS, **known)
 
     def converted(value: Any, place: str, folder: Path) -> Any:

@@ -1,7 +1,8 @@
 """Parses the YAML of compose files.
 
-Scalars stay text as it was written, so that a variable may be ``0755`` or ``1.10``; their fields give them a type later
-(canonical.py). The tags ``!reset`` and ``!override`` become values that merging.py obeys.
+Scalars are kept as strings, exactly as written, so that a variable may be ``0755`` or ``1.10``. canonical.py later
+converts them according to their fields. The tags ``!reset`` and ``!override`` become marker values that merging.py
+applies.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ _MERGE = "tag:yaml.org,2002:merge"
 
 
 class Reset:
-    """`!reset`: removes the value of an earlier file."""
+    """Marker for the `!reset` tag, which removes the value that an earlier file set."""
 
 
 class Override:
-    """`!override`: replaces the value of an earlier file, where it would be merged otherwise."""
+    """Marker for the `!override` tag, which replaces an earlier file's value instead of merging with it."""
 
     def __init__(self, value: Any) -> None:
         self.value = value
@@ -34,9 +35,9 @@ class Override:
 def parse_documents(
     data: bytes, allowance: Allowance | None = None, *, merges_lists: bool = False
 ) -> list[dict[str, Any]]:
-    """Return the documents in `data`: mappings of text to mappings, lists, texts and None. Raises ComposeError.
+    """Parse the YAML documents in `data` into nested mappings, lists, strings and None. Raises ComposeError.
 
-    `merges_lists`: whether `<<` accepts a list of texts. Coolify's parser does; docker compose does not.
+    `merges_lists` allows `<<` to merge a list of strings. Coolify's parser accepts that; docker compose does not.
     """
     try:
         nodes = list(bounded_yaml.compose_all(decode_file(data), allowance or get_allowance()))
@@ -55,7 +56,7 @@ def parse_documents(
 
 
 def _describe_syntax_error(error: yaml.MarkedYAMLError) -> str:
-    """Return the error with its line."""
+    """Format a YAML syntax error, with its line number if known."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
         return f"neither YAML nor JSON: {error}"
@@ -91,7 +92,7 @@ class _Builder:
         return {name: value for mapping in (*reversed(others), own) for name, value in mapping.items()}
 
     def _list_merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
-        """Yield the mappings that `<<` adds; earlier ones win."""
+        """Yield the mappings that the merge key `<<` adds. Earlier mappings take precedence."""
         for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
             value = self.value(item)
             if not isinstance(value, dict):
@@ -100,7 +101,10 @@ class _Builder:
 
 
 class _ListMerger(_Builder):
-    """Reads a mapping that merges a list of texts as that list, followed by its own keys as ``NAME=value``."""
+    """Builder that allows `<<` to merge a list of strings into a mapping.
+
+    The result is that list, followed by the mapping's own keys as ``NAME=value``.
+    """
 
     def _build_plain(self, node: yaml.Node) -> Any:
         pairs = node.value if isinstance(node, yaml.MappingNode) else []

@@ -1,10 +1,11 @@
-"""Reads files with environment variables: ``.env``, those that `env_file` names, and those that people import.
+"""Parses env files: ``.env``, the files that `env_file` names, and files that users import.
 
 The syntax is that of Docker Compose. A line is ``NAME=value``, also after ``export``, or ``NAME: value``. Values in
 quotes may span lines. Double quotes allow escapes such as ``\\n``, and single quotes only ``\\'``. ``#`` after a value
 and a space begins a comment. A test compares generated files with the real program.
 
-All functions raise ComposeError. Its message begins with ``line 3:`` and never has a value.
+All functions raise ComposeError. The message begins with the line number, as in ``line 3:``, and never contains a
+variable's value.
 """
 
 from __future__ import annotations
@@ -37,11 +38,11 @@ _CURLY = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
 
 
 class Assignment(Struct, frozen=True):
-    """A variable of a file.
+    """One variable assignment in an env file.
 
     Attributes:
-        text: what is between the quotes, or without them the value; None if the line is only a name.
-        quote: the quotation mark, or "".
+        text: the raw value, without any surrounding quotes; None if the line has only a name.
+        quote: the quotation mark around the value, or "".
     """
 
     line: int
@@ -58,10 +59,11 @@ def parse_env_variables(
     allowance: Allowance | None = None,
     warnings: list[str] | None = None,
 ) -> dict[str, str]:
-    """Return the variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
+    """Parse an env file and return its variables in order.
 
-    A name without a value has the one in `variables`, or is left out. With `raw`, quotes, dollar signs and comments
-    after a value are part of it. Lines that lose some of their text are added to `warnings`.
+    Values may refer to `variables`, which take precedence, and to earlier variables in the file. A name without a value
+    takes its value from `variables`, or is omitted. With `raw`, quotes, dollar signs and trailing comments are part of
+    the value. A warning is appended to `warnings` for each line that is ignored or refers to an unset variable.
     """
     found: dict[str, str] = {}
     known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or get_allowance("variables")
@@ -71,7 +73,7 @@ def parse_env_variables(
             if one.name in variables:
                 found[one.name] = variables[one.name]
             else:
-                # The word may be a part of a key.
+                # Do not quote the word, since it may be a fragment of a secret key.
                 warnings.append(f"line {one.line} is ignored: expected NAME=VALUE")
         elif raw:
             found[one.name] = one.text
@@ -95,9 +97,10 @@ def parse_env_variables(
 
 
 def parse_pasted_variables(text: str, kept: Collection[str] = ()) -> tuple[dict[str, str], list[str], list[str]]:
-    """Return the variables of a ``.env`` that is not part of a project, warnings, and the names of those to expand.
+    """Parse a ``.env`` that is not part of a project, and return (variables, warnings, names to expand).
 
-    `kept` are the variables of added databases. A value that names one keeps that reference, for the cluster to expand.
+    `kept` names the variables of the stack's added databases. A value that refers to one of them keeps that reference,
+    for the cluster to expand later.
     """
     warnings: list[str] = []
     # No valid value contains a NUL.
@@ -110,10 +113,10 @@ def parse_pasted_variables(text: str, kept: Collection[str] = ()) -> tuple[dict[
 
 
 def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
-    """Return the variables in `text`, each of which needs a value; the last of several with one name counts.
+    """Parse an env file for import. Every variable needs a value, and the last duplicate wins.
 
-    `expand` says whether ``$NAME`` in a value means an earlier variable of the file, as in Docker Compose, or is text,
-    as in many libraries. None: a value that has it is refused. In single quotes it is always text.
+    If `expand` is true, ``$NAME`` in a value refers to an earlier variable in the file, as in Docker Compose. If false,
+    it is literal text, as in many libraries. If None, such a value is rejected. In single quotes it is always literal.
     """
     variables: dict[str, str] = {}
     allowance = Allowance("variables")
@@ -162,7 +165,7 @@ def split_assignments(text: str, *, raw: bool = False) -> Iterator[Assignment]:
 
 
 def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
-    """Return what is between the quotes at `at`, and where the next line begins."""
+    """Return the text inside the quotes that open at `at`, and the offset of the next line."""
     found = _QUOTED[text[at]].match(text, at)
     if found is None:
         raise ComposeError(f"line {line}: the quotation mark {text[at]} of {name} is never closed")
@@ -173,7 +176,7 @@ def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
 
 
 def _unescape(escape: str) -> str:
-    """Return what a backslash and `escape` stand for in double quotes. ``\\0101`` is the octal code of A."""
+    """Decode the backslash sequence `escape` in a double-quoted value. ``\\0101`` is the octal code of A."""
     if not escape.startswith("0"):
         return _ESCAPES.get(escape, f"\\{escape}")
     digits = escape[1:]

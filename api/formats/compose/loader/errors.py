@@ -1,11 +1,11 @@
-"""The errors of this package."""
+"""Exceptions that the compose loader raises."""
 
 from __future__ import annotations
 
 
 class ComposeError(Exception):
-    """A compose file, or a file that it refers to, is invalid. The text names the place and what was expected."""
+    """A compose file, or a file that it refers to, is invalid. The message gives the location and what was expected."""
 
 
 class MalformedVariable(ComposeError):
-    """A text has a dollar sign that begins no variable. The message has the text."""
+    """A string has a dollar sign that does not start a valid variable reference. The message quotes the string."""

@@ -1,4 +1,4 @@
-"""Writes out `volumes_from`. Pure."""
+"""Expands the `volumes_from` key of compose services into explicit mounts. Pure."""
 
 from __future__ import annotations
 
@@ -12,12 +12,10 @@ _VALUES_PER_MOUNT = 5
 
 
 def inherit_volumes(services: Mapping[str, Any], allowance: Allowance) -> tuple[dict[str, Any], list[tuple[str, str]]]:
-    """Return the services with the mounts of those in their `volumes_from`, and warnings with their places.
+    """Return the services with their `volumes_from` mounts copied in, and a list of (location, warning).
 
-    Raises TooLarge.
-
-    A service keeps the key, and so is refused, if it names a container, a service without mounts in the file, or one
-    with an anonymous volume, which belongs to a single replica.
+    A service keeps the key, and is therefore rejected later, if it names a container, a service with no mounts in the
+    file, or a service with an anonymous volume, which belongs to a single replica. Raises TooLarge.
     """
     result, warnings = dict(services), []
     sources = {name: _list_sources(service) for name, service in services.items()}
@@ -47,7 +45,7 @@ def inherit_volumes(services: Mapping[str, Any], allowance: Allowance) -> tuple[
 
 
 def _list_sources(service: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the services in `volumes_from` with their modes. Entries of another form name no service."""
+    """Return (service, mode) for each entry of `volumes_from`. The service is "" for entries of any other form."""
     given = service.get("volumes_from")
     parts = [str(entry).partition(":") for entry in given] if isinstance(given, list) else []
     return [(name if mode in ("", "ro", "rw") else "", mode) for name, _, mode in parts]

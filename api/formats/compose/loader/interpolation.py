@@ -1,4 +1,4 @@
-"""Replaces variables in texts: ``$NAME``, ``${NAME}``, ``${NAME:-default}`` and the other forms of compose files."""
+"""Variable interpolation in compose files: ``$NAME``, ``${NAME}``, ``${NAME:-default}`` and the other forms."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from consensus.model.expansion import (
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR = re.compile(r":?[-?+]")
-# Compose does not look at the character after an opening brace.
+# Compose skips the character after an opening brace.
 _BRACE = re.compile(r"\{.?|[}\n]")
 
 
 class _Variables(Struct, frozen=True):
-    """The values of variables. Each use of one is counted."""
+    """Variable values for interpolation. Each use counts against the size limit `allowance`."""
 
     values: Mapping[str, str]
     allowance: Allowance
@@ -33,7 +33,7 @@ class _Variables(Struct, frozen=True):
         return self.allowance.spend_text(self.values.get(name, ""))
 
     def choose(self, name: str) -> str:
-        """Return the name whose value fills a reference without a default."""
+        """Return the key to look up for a reference without a default: `name`, or its database fallback if unset."""
         is_filled = self.has_fallbacks and name not in self.values and FALLBACK_PREFIX + name in self.values
         return FALLBACK_PREFIX + name if is_filled else name
 
@@ -46,13 +46,13 @@ def interpolate(
     allowance: Allowance | None = None,
     has_fallbacks: bool = True,
 ) -> str:
-    """Return `text` with the values of its variables. ``$$`` is a dollar sign, and so is ``$`` before anything else.
+    """Return `text` with its variables substituted. ``$$``, and a ``$`` that starts no variable, yield a dollar sign.
 
-    Names of variables that have no value are added to `unset`; their value is "". With `has_fallbacks`, the URL of an
-    added database fills the references to its variable that have no value and no default.
+    An unset variable expands to "", and its name is added to `unset`. With `has_fallbacks`, an unset variable without a
+    default expands to the URL of the stack's added database that provides this variable.
 
     Raises:
-        ComposeError: a form is malformed, a required variable (``${NAME:?message}``) has no value, or the values
+        ComposeError: a reference is malformed, a required variable (``${NAME:?message}``) has no value, or the values
             exceed `allowance`.
     """
     if "$" not in text:
@@ -81,7 +81,10 @@ def _expand(text: str, variables: _Variables, unset: set[str], *, depth: int) ->
 
 
 def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], depth: int) -> tuple[str, int]:
-    """Return the value of the form ``${…}`` at `at`, and where it ends. A word that is not used is not read."""
+    """Expand the ``${…}`` expression at `at`, and return its value and end offset.
+
+    The word after the operator is evaluated only if it is used.
+    """
     name = _NAME.match(text, at + 2)
     if name is None:
         raise _make_syntax_error(text)
@@ -103,7 +106,10 @@ def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], d
 
 
 def _find_closing(text: str, at: int) -> int:
-    """Return where the word at `at` ends: at the brace that balances the form, else at the line's last one, else -1."""
+    """Return the offset of the brace that closes the word starting at `at`.
+
+    That is the balancing brace, or else the last closing brace on the line, or else -1.
+    """
     depth, last = 1, -1
     for found in _BRACE.finditer(text, at):
         if found[0] == "\n":

@@ -1,4 +1,4 @@
-"""Loads a project from its compose files: variables, `include`, `extends`, profiles, and files that services name."""
+"""Loads a compose project from its files, resolving variables, `include`, `extends`, profiles and env files."""
 
 from __future__ import annotations
 
@@ -34,28 +34,31 @@ _OVERRIDES = (
 )
 _EXTENSION = "x-hivemind"
 _DEEPEST = 50
-"""The longest chain of `include` or `extends`."""
+"""The maximum depth of `include` or `extends`."""
 GROWTH = "aliases, variables, ranges of ports, `extends` and other files"
 _VALUES_PER_FILE = 500
-"""What reading and merging a file or a document costs besides its contents."""
+"""The fixed cost, counted against the size limit, of reading and merging one file or document."""
 _VALUES_PER_PORT = 5
 _LONGEST_PLACE = 200
-"""Bounds the memory of the recorded places, each of which repeats all keys above it."""
+"""Maximum length of a recorded location. This bounds memory, since each location repeats all its parent keys."""
 
 _TAKES_URL = re.compile(r"x-(?!hivemind)|services\.[^.]+\.(environment|command|entrypoint|healthcheck)\b")
-"""The places that can hide a database's password, and extensions, which only serve as anchors."""
+"""Matches the locations where an added database's URL may be substituted.
+
+These are the fields that can keep its password hidden, and extensions, which only serve as YAML anchors.
+"""
 
 Read = Callable[[Path], bytes]
-"""Reads a file. Raises OSError."""
+"""A function that reads a file. It may raise OSError."""
 
 
 class Folder(Struct, frozen=True):
-    """The local directory that a volume stands for. It need not exist.
+    """A local directory that a volume represents. The directory need not exist.
 
     Attributes:
         parts: the relative paths that services mount; "" is the whole directory.
-        read_only: whether all of them are mounted read-only.
-        on_all_nodes: whether the volume should be of type `folder`.
+        read_only: whether all of those paths are mounted read-only.
+        on_all_nodes: whether the volume should be of type `folder`, which every node can mount.
     """
 
     path: Path
@@ -65,23 +68,25 @@ class Folder(Struct, frozen=True):
 
 
 class Project(Struct, frozen=True, kw_only=True):
-    """A project in the shape of ``docker compose config --format json``.
+    """A loaded compose project. Its `document` has the shape of ``docker compose config --format json``.
 
     Attributes:
-        warnings: what does not stop the project, but its author should know.
-        variables: those of the process and of ``.env``.
-        beside: the paths outside of the project's folder that the files name relative to it.
-        folders: the volumes that stand for files of the project, by name.
-        embedded: the local files whose contents are configs, and the empty files and directories beside them.
-        inactive: the services whose profiles are not chosen, each with the result of `list_written_paths`.
-        files: the compose files, also those that others include or extend.
-        interpolated: the places and original texts of the values that use variables.
-        decrypted: the field of that name for its deploy.
-        build_secrets: by name, a function that reads the value; None for an unset variable. It raises ComposeError.
-        build_advice: what the error of a failed build adds; "" for nothing.
-        stack_variables: those of the stack's settings that it was read with.
-        adoption: the `adopt_options` of its deploy; None unless that adopts a compose project.
-        shared_paths: in an adoption, the mounted paths that other containers use, too.
+        warnings: non-fatal problems to show to the author.
+        variables: the variables from the process environment and from ``.env``.
+        beside: paths outside the project's folder that the files refer to by relative path.
+        folders: the volumes that represent files of the project, keyed by name.
+        embedded: the local files whose contents became configs, plus the empty files and directories among them.
+        inactive: the services whose profiles are not enabled, each with the result of `list_written_paths`.
+        files: all compose files, including those that are included or extended.
+        interpolated: the location and original text of each value that uses variables.
+        decrypted: the `decrypted` field of the deploy request.
+        build_secrets: for each build secret, a function that returns its value, or None for an unset variable. It may
+            raise ComposeError.
+        build_advice: a hint to append to the error of a failed build, or "".
+        stack_variables: the variables from the stack's settings that the project was loaded with.
+        adoption: the `adopt_options` of the deploy request; None unless the deploy takes over a running compose
+            project.
+        shared_paths: during such an adoption, the mounted paths that other containers also use.
     """
 
     name: str
@@ -103,13 +108,13 @@ class Project(Struct, frozen=True, kw_only=True):
 
     @property
     def deployed_document(self) -> dict[str, Any]:
-        """`document` as a deploy sends it: with the services that it must not delete."""
+        """`document` as a deploy sends it, including the inactive services that the deploy must not delete."""
         inactive = {"x-hivemind-inactive": list(self.inactive), "x-hivemind-inactive-mounts": dict(self.inactive)}
         return {**self.document, **inactive} if self.inactive else self.document
 
 
 class _Scope(Struct, frozen=True, kw_only=True):
-    """What holds for one file and those that it refers to."""
+    """The base folder and variables that apply to one compose file and the files that it refers to."""
 
     folder: Path
     variables: Mapping[str, str]
@@ -127,26 +132,26 @@ def load(
     stack_variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
 ) -> Project:
-    """Return the project of `files`, of which later ones override earlier ones.
+    """Load a project from `files`. Later files override earlier ones.
 
     Args:
-        environment: the variables of the process, which take precedence over those of `env_files`.
-        env_files: by default ``.env`` beside the first file, if it exists.
-        profiles: the services of these profiles run, too; ``*`` means all.
-        target: the service that a command names. Its own profiles are chosen, too.
-        stack_variables: take precedence over all others. They are also part of ``.env`` where a service names that
-            as its `env_file`, even if the file is missing.
-        secret_values: the values of the variables that are references, as far as the caller has them. Only the fields
-            that the loader or a build interprets get them.
+        environment: the process environment, which takes precedence over `env_files`.
+        env_files: defaults to the ``.env`` next to the first file, if it exists.
+        profiles: the profiles to enable; ``*`` means all.
+        target: a service named on the command line. Its profiles are enabled too.
+        stack_variables: variables that take precedence over all others. They also count as part of ``.env`` for a
+            service that names that file as its `env_file`, even if the file is missing.
+        secret_values: the known values of secret variables, which otherwise stay references. They are substituted only
+            into fields that the loader or a build interprets.
 
     Raises:
         ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
-            `consensus.model.expansion`. The message names the file and the place in it.
+            `consensus.model.expansion`. The message names the file and the location in it.
     """
     try:
         loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables, secret_values)
         project = _load(files, loader, environment, env_files, name, profiles, target)
-        # Services may share long texts, such as variables that they only name.
+        # Services may share long strings, such as the values of variables that they pass through by name.
         Allowance(GROWTH).spend_tree(project.document)
     except TooLarge as error:
         raise ComposeError(f"{files[0]}: {error}") from None
@@ -201,7 +206,7 @@ def _load(
 
 
 def find_files_in(folder: Path) -> list[Path]:
-    """Return the compose file in `folder` with its override; nothing if it has none."""
+    """Return the compose file in `folder` and its override file, or [] if there is no compose file."""
     main = next((folder / name for name in FILE_NAMES if (folder / name).exists()), None)
     return [] if main is None else [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
 
@@ -209,7 +214,7 @@ def find_files_in(folder: Path) -> list[Path]:
 def find_name(
     files: Sequence[Path], *, read: Read, environment: Mapping[str, str], env_files: Sequence[Path] | None = None
 ) -> str:
-    """Return the name that `load` gives the project, without the variables that its services need.
+    """Return the project name that `load` would choose, without requiring the services' variables to be set.
 
     Raises ComposeError.
     """
@@ -270,12 +275,12 @@ def _parse_variables(
 
 
 def derive_name(folder: Path) -> str:
-    """Return the name of the folder with the characters that a project's name may have."""
+    """Derive a project name from a folder's name by removing invalid characters."""
     return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
 
 
 def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
-    """Return the services that run. A service without profiles always does."""
+    """Return the services that the chosen profiles enable. A service without profiles is always enabled."""
 
     def runs(service: Mapping[str, Any]) -> bool:
         own = service.get("profiles", ())
@@ -297,7 +302,7 @@ def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> di
 
 
 def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `service` with a dependency on each service that it uses by another key."""
+    """Return `service` with the dependencies implied by `links`, `volumes_from` and shared namespaces."""
     shared = [service.get(key, "") for key in ("network_mode", "ipc", "pid")]
     used = [
         *(link.partition(":")[0] for link in service.get("links", ())),
@@ -315,7 +320,7 @@ def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _confine_settings(included: dict[str, Any]) -> dict[str, Any]:
-    """Return an included project with the `x-hivemind` of its top at its own services and local volumes only."""
+    """Move an included project's top-level `x-hivemind` settings onto its own services and local volumes."""
     settings = {field: value for field, value in included.pop(_EXTENSION, {}).items() if field != "routes"}
     if defaults := {name: settings.pop(name) for name in ("image_updates", "durable_responses") if name in settings}:
         services = included.get("services", {})
@@ -330,7 +335,7 @@ def _confine_settings(included: dict[str, Any]) -> dict[str, Any]:
 
 
 def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the sources of all mounts as they are written, in a valid document."""
+    """Yield the unresolved source of each mount in a valid document."""
     for service in (document.get("services") or {}).values():
         mounts = service.get("volumes") if isinstance(service, dict) else None
         for mount in mounts if isinstance(mounts, list) else ():
@@ -338,7 +343,7 @@ def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _count_ports(document: Mapping[str, Any]) -> int:
-    """Return how many ports the short forms in `document` stand for. The document may be invalid."""
+    """Count the ports that the short syntax in `document` expands to. The document may be invalid."""
 
     def plain(value: Any) -> Any:
         return value.value if isinstance(value, Override) else value
@@ -352,7 +357,7 @@ def _count_ports(document: Mapping[str, Any]) -> int:
 
 
 class _Loader:
-    """Methods raise ComposeError and TooLarge."""
+    """Reads, interpolates and merges compose files. Methods may raise ComposeError and TooLarge."""
 
     def __init__(
         self, read: Read, dot_env: Path, stack_variables: Mapping[str, str], secret_values: Mapping[str, str]
@@ -378,7 +383,7 @@ class _Loader:
         return profiles
 
     def fill_build(self, name: str, service: dict[str, Any]) -> dict[str, Any]:
-        """Return a built service with the known secret values in its image and in the arguments that it only names."""
+        """Substitute the known secret values into a built service's image name and pass-through build arguments."""
         if not (self._secret_values and service.get("build")):
             return service
         if arguments := service["build"].get("args"):
@@ -391,7 +396,7 @@ class _Loader:
         return service
 
     def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
-        """Return the files as one document, with everything that they include and extend."""
+        """Merge `files`, and everything that they include and extend, into one document."""
         if depth > _DEEPEST:
             raise ComposeError(f"{files[0]}: includes itself")
         result: dict[str, Any] = {}
@@ -404,7 +409,7 @@ class _Loader:
                 if extended:
                     document["services"] = extended
                 result = merge(result, document)
-        # Only now, or an override without a context would replace the context of the file before it.
+        # Apply the default last, or an override file without a context would replace the earlier file's context.
         for service in result.get("services", {}).values():
             if service.get("build") and "context" not in service["build"]:
                 service["build"] = {**service["build"], "context": resolve_path(".", scope.folder)}
@@ -414,7 +419,7 @@ class _Loader:
         try:
             data = self.read(file)
             self.loaded.add(file)
-            # Comments make no values, but must be parsed each time that the file is included.
+            # Comments produce no values, but must be parsed each time the file is included.
             self.allowance.spend(values=len(data) // 100)
             for document in parse_documents(data, self.allowance):
                 if "version" in document:
@@ -432,7 +437,7 @@ class _Loader:
             raise ComposeError(f"{file}: {error.strerror}") from None
 
     def _interpolate_values(self, value: Any, place: str, variables: Mapping[str, str]) -> Any:
-        """Return `value` with its variables replaced, except in keys."""
+        """Interpolate variables in `value`, recursively. Mapping keys are left unchanged."""
         match value:
             case str():
                 if "$" in value:
@@ -474,7 +479,7 @@ class _Loader:
     def _extend(
         self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]
     ) -> Any:
-        """Return the service `name` of `file` with the settings of the service that it extends."""
+        """Return the service `name` of `file`, merged with the service that it extends."""
         service = services[name]
         extends = service.get("extends") if isinstance(service, dict) else None
         if extends is None:
@@ -498,7 +503,7 @@ class _Loader:
         return merge(base, {key: value for key, value in service.items() if key != "extends"})
 
     def _load_services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
-        """Return the services of `file`, which is read once for all services that extend one of them."""
+        """Return the services of `file`, which is cached for all services that extend one of them."""
         variables, services = self._extended_files.get(file, (None, {}))
         if variables is not scope.variables:
             services = {}
@@ -508,9 +513,9 @@ class _Loader:
         return services
 
     def apply_env_files(self, service: dict[str, Any], place: str, variables: Mapping[str, str]) -> dict[str, Any]:
-        """Return `service` with the variables of its `env_file`, and without those that have no value.
+        """Merge a service's `env_file` into its environment, and drop variables that have no value.
 
-        Arguments of the build without a value get it from `variables`, too.
+        Build arguments without a value are also filled from `variables`.
         """
         environment: dict[str, str | None] = {}
         for file in service.get("env_file", ()):
@@ -538,7 +543,7 @@ class _Loader:
         return {**result, "environment": given} if given else result
 
     def apply_label_files(self, service: dict[str, Any], place: str) -> dict[str, Any]:
-        """Return `service` with the labels of its `label_file`, unless it sets them itself."""
+        """Merge a service's `label_file` into its labels. The service's own labels take precedence."""
         files = service.get("label_file")
         if not files:
             return service

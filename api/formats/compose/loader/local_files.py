@@ -1,10 +1,10 @@
-"""Puts files of the project's folder into the project, because the nodes of a cluster do not have that folder.
+"""Embeds a compose project's local files into the project, since cluster nodes do not have its folder.
 
 - Secrets and configs get the contents of their files or variables.
 - A bind mount of a file, or of a directory that all services mount read-only, becomes configs.
-- Another bind mount below the folder becomes a volume, or a part of one (see `mount_layout`).
+- Any other bind mount inside the folder becomes a volume, or a subpath of one (see `mount_layout`).
 
-Other paths, such as ``/var/run/docker.sock``, are those of the nodes.
+Other paths, such as ``/var/run/docker.sock``, refer to the nodes' file systems.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from runtime.portable_files import make_relative, translate_mode
 
 
 def read_access(file: Path) -> FileAccess:
-    """Return the permissions and the owner of a file of this machine. Raises OSError."""
+    """Return the permissions and the owner of a local file. Raises OSError."""
     status = file.stat()
     return FileAccess(mode=f"0{translate_mode(status.st_mode) & 0o777:03o}", uid=status.st_uid, gid=status.st_gid)
 
@@ -42,10 +42,11 @@ def embed_local_files(
     get_access: Callable[[Path], FileAccess] = read_access,
     open_secret: Callable[[Path, bytes], bytes] = lambda file, data: data,
 ) -> Project:
-    """Return `project` without references to files below `folder`, or to those that it names relative to it.
+    """Return `project` with its local files converted to secrets, configs and volumes.
 
-    `volumes` and `copies` are as for MountLayout. `open_secret` gets the file of a secret with its contents, and
-    returns the value. `in_place`: the volumes that lead to the project's own paths on a node.
+    Local files are those inside `folder`, and those that the project names by a relative path. `volumes` and `copies`
+    are as for MountLayout. `open_secret` receives a secret's path and contents, and returns the secret's value.
+    `in_place` names the volumes that point directly to the project's paths on a node.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -64,7 +65,7 @@ def embed_local_files(
 
 
 def _inherit_volumes(project: Project) -> Project:
-    """Write out `volumes_from` while files are still mounts, and before a deploy selects services."""
+    """Expand `volumes_from`. This must happen while files are still mounts, and before a deploy selects services."""
     services, notes = inherit_volumes(project.document["services"], Allowance(GROWTH))
     warnings = (*project.warnings, *map(": ".join, notes))
     return replace(project, document={**project.document, "services": services}, warnings=warnings)
@@ -167,9 +168,10 @@ class _Embedding:
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
 
     def _split_folder(self, folder: Path, target: str, targets: set[str]) -> tuple[list[str], list[str]]:
-        """Return the relative paths of the folder's configs, and the `empty` of its DataDirectory.
+        """Split a folder into the files that become configs, and the `empty` entries of its DataDirectory.
 
-        What other mounts of the service hide is left out. `targets` are the paths of these mounts.
+        Both lists hold relative paths. Entries hidden by the service's other mounts, whose paths are `targets`, are
+        omitted.
         """
         contents = self._layout.list_contents(folder) or []
         parents = {path.parent for path in contents}
@@ -194,7 +196,7 @@ class _Embedding:
         return files, empty
 
     def _add_mode(self, mount: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the mount of a config with the permissions of its file, if that is a script and the mount has none."""
+        """Make a config mount executable if its source file is executable and the mount sets no mode."""
         file = self._project.document.get("configs", {}).get(mount["source"], {}).get("file")
         if file is None or "mode" in mount or not int(self._get_access(Path(file)).mode, 8) & 0o100:
             return mount
@@ -211,7 +213,7 @@ class _Embedding:
         access = self._get_access(file)
         mount: dict[str, Any] = {"source": name, "target": target, "mode": access.mode}
         mode = int(access.mode, 8)
-        # Owners differ between the machines that deploy, so they are sent only where they decide who has access.
+        # File owners differ between the machines that deploy, so send the owner only where it affects access.
         needed = 0o006 if writable else 0o004 | (mode >> 6 & 1)
         if mode & needed != needed:
             mount |= {field: str(number) for field, number in (("uid", access.uid), ("gid", access.gid)) if number}
@@ -247,7 +249,10 @@ class _Embedding:
         }
 
     def _note_separate(self, outer: Path, target: str, sources: Mapping[str, Path]) -> None:
-        """Warn of paths in `outer` that have volumes of their own. `sources` has the service's mounts by target."""
+        """Warn about paths inside `outer` that are stored in a separate volume.
+
+        `sources` maps the targets of the service's mounts to their sources.
+        """
         around = self._layout.find_place(outer)
         for path in self._layout.list_inner(outer):
             place = self._layout.find_place(path)
@@ -274,7 +279,7 @@ class _Embedding:
 
 
 def read_limited(place: str, file: Path) -> bytes:
-    """Return the contents of a secret's or a config's file. Raises ComposeError."""
+    """Read a secret's or config's file. Raises ComposeError if it is unreadable or too large."""
     try:
         with file.open("rb") as opened:
             data = opened.read(MAX_BYTES + 1)

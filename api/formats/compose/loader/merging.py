@@ -1,7 +1,7 @@
-"""Merges compose files, later ones over earlier ones, in the form that canonical.py gives them.
+"""Merges compose files that canonical.py has normalised. Later files override earlier ones.
 
-Mappings are merged by key, and lists by what identifies their items: the target of a mount, the number of a port. Other
-values are replaced.
+Mappings are merged by key. Lists are merged by the identity of their items, such as a mount's target or a port's
+number. Other values are replaced.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 from api.formats.compose.loader.documents import Override, Reset
 
 _REPLACED = frozenset({"command", "entrypoint", "test"})
-"""Lists that are one value."""
+"""Keys whose lists are replaced as a whole instead of being merged."""
 _IDENTITY: Mapping[str, Callable[[Any], object]] = {
     "ports": lambda port: tuple(port.get(name) for name in ("host_ip", "target", "published", "protocol", "short")),
     "volumes": lambda mount: mount.get("target"),
@@ -25,12 +25,12 @@ _IDENTITY: Mapping[str, Callable[[Any], object]] = {
 
 
 def merge(below: Any, above: Any, name: str = "") -> Any:
-    """Return `below` with the values of `above`. `name` is the key of both."""
+    """Merge `above` over `below` and return the result. `name` is the key under which both appear."""
     if isinstance(above, Override):
         return above.value
     if isinstance(below, dict) and isinstance(above, dict):
         if name == "logging" and below.get("driver") != above.get("driver", below.get("driver")):
-            return above  # the options are those of the driver
+            return above  # options are specific to the driver
         result = dict(below)
         for key, value in above.items():
             if isinstance(value, Reset):
@@ -47,7 +47,7 @@ def merge(below: Any, above: Any, name: str = "") -> Any:
 
 
 def drop_marks(value: Any) -> Any:
-    """Return `value` without the marks of `!reset` and `!override`."""
+    """Return `value` with its `!reset` entries removed and its `!override` markers unwrapped."""
     if isinstance(value, Override):
         return drop_marks(value.value)
     if isinstance(value, dict):

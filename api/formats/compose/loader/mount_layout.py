@@ -1,10 +1,11 @@
-"""Decides which mounted paths of the project's folder are in volumes, and in which. The others become configs.
+"""Decides whether each local path that a compose project mounts becomes a volume or configs.
 
-A path is in a volume if containers keep data in it, if it is too large for configs, or if it has the same files as
-such data: of nested paths, the outermost has the volume, and the inner ones are parts of it. A volume that the stack
-has already keeps its path. Files that no container writes get a volume that every node can mount.
+A path goes into a volume if containers store data in it, if it is too large for configs, or if it overlaps such data.
+With nested paths, the outermost path gets the volume and the inner paths become subpaths of it. A volume that the stack
+already has keeps its path. Files that no container writes get a volume that every node can mount.
 
-In an adoption, every writable file is in a volume, and a path that other containers use has a volume of its own.
+When a stack adopts a running compose project, every writable file goes into a volume, and a path that other containers
+use gets its own volume.
 """
 
 from __future__ import annotations
@@ -26,19 +27,19 @@ from runtime.folders import read_entries, walk_folder
 
 _MOST_FILES = 200
 _MOST_ENTRIES = 1000
-"""With directories."""
+"""The maximum number of files and directories in a folder that becomes configs."""
 VALUES_PER_FILE = 20
-"""What it costs to look at a file."""
+"""The cost of inspecting one file, counted against the project's size limit."""
 _DATABASES = (".db", ".sqlite", ".sqlite3")
 
 
 class Place(Struct, frozen=True):
-    """Where a mounted path is.
+    """The volume, and the path within it, that holds a mounted local path.
 
     Attributes:
-        root: the local directory that the top of the volume stands for.
-        sub_path: the mounted path below it; "" for the whole volume.
-        on_all_nodes: whether the volume should be of type `folder`.
+        root: the local directory that corresponds to the volume's root.
+        sub_path: the mounted path relative to `root`; "" for the whole volume.
+        on_all_nodes: whether the volume should be of type `folder`, which every node can mount.
     """
 
     volume: str
@@ -48,23 +49,23 @@ class Place(Struct, frozen=True):
 
 
 def list_local_mounts(project: Project, folder: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the bind mounts of paths that belong to the project, each with the name of its service."""
+    """Yield (service name, mount) for each bind mount of a path that belongs to the project."""
     for name, service in project.document["services"].items():
         yield from ((name, mount) for mount in service.get("volumes", ()) if is_local(project, folder, mount))
 
 
 def is_local(project: Project, folder: Path, mount: Mapping[str, Any]) -> bool:
-    """Return whether `mount` is of a path below `folder`, or of one that the files name relative to it."""
+    """Return whether `mount` binds a path inside `folder`, or one that the files name by a relative path."""
     source = Path(mount.get("source") or "/")
     return mount["type"] == "bind" and (source.is_relative_to(folder) or source in project.beside)
 
 
 class MountLayout:
-    """The places of a project's mounted paths. Methods raise OSError and TooLarge.
+    """Assigns a project's mounted paths to volumes. Methods may raise OSError and TooLarge.
 
     Args:
-        volumes: the names of the stack's volumes → whether they began as copies of the project's files.
-        copies: whether the caller copies files to volumes. If not, the files that it has stay configs.
+        volumes: maps the name of each existing volume to whether it began as a copy of the project's files.
+        copies: whether the caller can copy files into volumes. If not, the files that it has become configs.
     """
 
     def __init__(
@@ -90,13 +91,16 @@ class MountLayout:
         self._around_data = {each for path in self._data if self._find_own(path) is None for each in path.parents}
 
     def make_name(self, kind: str, path: Path, suffix: str = "") -> str:
-        """Name ``./proxy/nginx.conf`` ``proxy.nginx.conf``, with a hash if the project declares that name."""
+        """Derive a volume or config name from a path: ``./proxy/nginx.conf`` becomes ``proxy.nginx.conf``.
+
+        A hash is added if the project already declares that name.
+        """
         parts = Path(os.path.relpath(path, self._folder)).parts
         text = (".".join(part for part in parts if part != "..") or "folder") + suffix
         return name_from(f"./{text}") if name_from(text) in self._declared[kind] else name_from(text)
 
     def find_place(self, path: Path) -> Place | None:
-        """Return the place of a mounted path; None if it becomes configs."""
+        """Return the volume location of a mounted path, or None if the path becomes configs."""
         if path not in self._places:
             own = self._place_file(path) if path.is_file() else self._place_folder(path)
             found = self._find_own(path) or (own if path in self._shared else self._choose_place(path))
@@ -116,15 +120,22 @@ class MountLayout:
         return Place(self.make_name("volumes", path, ".file"), path.parent, path.name)
 
     def _place_on_all_nodes(self, path: Path) -> Place:
-        """The name is not that of a local volume, which the path needs as soon as a service writes to it."""
+        """Return the location of a read-only path in a volume that every node can mount.
+
+        Its name differs from that of the local volume, which the path will need as soon as a service writes to it.
+        """
         as_file = Place(self.make_name("volumes", path, ".file.ro"), path.parent, path.name, on_all_nodes=True)
-        # A node that reads a stack's file does not have the path.
+        # The path does not exist when a node parses the stack's stored files.
         if path.is_file() or (not path.exists() and as_file.volume in self._volumes):
             return as_file
         return Place(self.make_name("volumes", path, ".ro"), path, on_all_nodes=True)
 
     def _find_own(self, path: Path) -> Place | None:
-        """Return the stack's volume for exactly this path. For a path that nothing writes, a name is not enough."""
+        """Return the stack's existing volume for exactly this path, if any.
+
+        For a path that nothing writes, a matching name is not enough: the volume must have begun as a copy of project
+        files.
+        """
         places = [self._place_folder(path)] * (not path.is_file()) + [self._place_file(path)] * (not path.is_dir())
         for place in places:
             if place.volume in self._volumes and (self._volumes[place.volume] or path in self.written):
@@ -153,15 +164,17 @@ class MountLayout:
         if outer in self.sources:
             place = self.find_place(outer)
         elif path in self._data and outer.is_relative_to(self._folder):
-            # The data stays where it is if the service that mounted `outer` is gone, or in another profile.
+            # Keep the data in place even if the service that mounted `outer` was removed, or is in another profile.
             place = self._place_folder(outer) if self.make_name("volumes", outer) in self._volumes else None
         else:
             return None
-        # Through a symbolic link, the path leads to other files than those of `outer`.
+        # If the path goes through a symbolic link, its files are not inside `outer`.
         return place if place is not None and path.resolve() == outer.resolve() / path.relative_to(outer) else None
 
     def list_contents(self, folder: Path) -> list[Path] | None:
-        """Return all that is in a folder that can be configs; None if it is written, large, empty or missing."""
+        """List a folder's entries if it can become configs, or return None if it is writable, large, empty or
+        missing.
+        """
         if folder not in self._listings:
             self._listings[folder] = None if folder in self.written or not folder.is_dir() else self._list(folder)
         return self._listings[folder]
@@ -179,7 +192,7 @@ def _has_files(path: Path) -> bool:
 
 
 def _looks_like_data(file: Path) -> bool:
-    """Return whether a writable file is one that programs fill. Most are settings that merely lack ``:ro``."""
+    """Return whether a writable file seems to hold application data. Most are config files that merely lack ``:ro``."""
     if file.suffix in _DATABASES or not 0 < file.stat().st_size <= MAX_BYTES:
         return True
     with file.open("rb") as opened:

@@ -1,4 +1,4 @@
-"""The short form of a published port: ``[[IP:]PUBLISHED:]TARGET[/PROTOCOL]``, with ranges."""
+"""Parses compose's short syntax for ports, ``[[IP:]PUBLISHED:]TARGET[/PROTOCOL]``, including ranges."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _FORM = re.compile(
 
 
 def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
-    """Return the long form of each port, without `published` where the engine chooses it. Raises ComposeError."""
+    """Expand a port's short syntax into one long-syntax entry per port. Raises ComposeError.
+
+    `published` is omitted if the container engine chooses the host port.
+    """
     match = _FORM.fullmatch(short.strip())
     if match is None:
         raise ComposeError(f"{place}: expected [[IP:]PUBLISHED:]TARGET[/PROTOCOL], got {short!r}")
@@ -25,7 +28,7 @@ def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
     if match["ip"]:
         common["host_ip"] = match["ip"].strip("[]")
     if len(published) > 1 and len(targets) == 1:
-        # Docker chooses a free one of these ports.
+        # Docker chooses a free port from this range.
         return [{**common, "target": targets[0], "published": match["published"]}]
     if published and len(published) != len(targets):
         raise ComposeError(f"{place}: the ranges {match['published']} and {match['target']} differ in length")
@@ -36,7 +39,7 @@ def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
 
 
 def count_ports(short: str) -> int:
-    """Return how many ports `expand_ports` makes at most; 0 if it refuses the form."""
+    """Return the maximum number of ports that `expand_ports` produces for `short`, or 0 if it is invalid."""
     match = _FORM.fullmatch(short.strip())
     try:
         return 0 if match is None else len(_parse_range(match["target"], ""))

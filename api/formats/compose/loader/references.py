@@ -1,7 +1,8 @@
-"""Handles the references that stand for secret variables while a project is loaded.
+"""Handles secret variables while a compose project is loaded.
 
-The loader carries a reference through most fields as text, and the cluster fills in the value where nodes cannot expand
-it (see `api.formats.compose.secret_fields`). Fields that name files or services must have their values immediately.
+A secret variable is replaced by a reference instead of its value. The loader passes the reference through most fields
+as text, and the cluster substitutes the value wherever nodes cannot expand it (see
+`api.formats.compose.secret_fields`). Fields that name files or services need their values immediately.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ def has_reference(value: object) -> bool:
 
 
 def format_path(path: FieldPath) -> str:
-    """Return a path as messages show it: ``services.web.ports[0]``."""
+    """Format a field path for messages, as in ``services.web.ports[0]``."""
     return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path).removeprefix(".")
 
 
 def map_references(value: Any, change: Callable[[FieldPath, str], str], path: FieldPath = ()) -> Any:
-    """Return a document with the result of `change` for each text with a reference.
+    """Return a copy of a document with `change` applied to each string that contains a reference.
 
-    For a key, the path is that of its mapping.
+    For a mapping key, `change` receives the path of the mapping.
     """
     match value:
         case str() if has_reference(value):
@@ -49,9 +50,9 @@ def map_references(value: Any, change: Callable[[FieldPath, str], str], path: Fi
 
 
 def fill_local_fields(document: Any, values: Mapping[str, str], warnings: list[str]) -> Any:
-    """Return an interpolated file with `values` in the fields that the loader or a build interprets.
+    """Substitute secret `values` into the fields of an interpolated file that the loader or a build interprets.
 
-    Only a deploy from git has values. Raises ComposeError for a reference in a field that cannot wait for its value.
+    Only a deploy from git has these values. Raises ComposeError if a field needs a value immediately but has none.
     """
 
     def change(path: FieldPath, text: str) -> str:
@@ -90,7 +91,7 @@ def _needs_value(path: FieldPath, text: str) -> bool:
         case ("services", _, "build", *rest):
             return not rest or rest[0] not in _FILLED_BY_BUILDERS
         case ("services", _, "volumes", int()) | ("services", _, "volumes", _, "source"):
-            # The target of a local path may wait, but the mode decides whether the path becomes a volume.
+            # A local path's target can be filled in later, but its mode decides whether the path becomes a volume.
             source, _, others = text.partition(":")
             return source.startswith((".", "~")) and (has_reference(source) or has_reference(others.partition(":")[2]))
         case ("services", _, "volumes", _, "type"):
@@ -99,7 +100,7 @@ def _needs_value(path: FieldPath, text: str) -> bool:
 
 
 def _prefers_value(path: FieldPath, text: str, filled: str) -> bool:
-    """Return whether the value lets the loader do more than the cluster can do later."""
+    """Return whether to substitute a value now, because the cluster could not achieve the same result later."""
     match path:
         case ("services", _, "build", *_):
             # An unchanged build can then be skipped.
@@ -112,7 +113,7 @@ def _prefers_value(path: FieldPath, text: str, filled: str) -> bool:
 
 
 def _splits_differently(text: str, filled: str) -> bool:
-    """Return whether a value in a command line adds words, which a reference never does."""
+    """Return whether substituting a value changes a command line's word count, which a reference never does."""
     try:
         return len(parse_command(text, "") or ()) != len(parse_command(filled, "") or ())
     except ComposeError:

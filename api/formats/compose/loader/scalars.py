@@ -1,4 +1,7 @@
-"""Converts the texts of a compose file to the types of its fields. Each function raises ComposeError at `place`."""
+"""Converts the strings in a compose file to the types of their fields.
+
+Each function raises ComposeError for an invalid value, naming its location `place`.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ def parse_number(value: Any, place: str) -> float:
 
 
 def parse_size(value: Any, place: str) -> str:
-    """Return the number of bytes as text, as `docker compose config` has it. ``-1`` is unlimited."""
+    """Convert a size to a string with its number of bytes, as `docker compose config` does. ``-1`` is unlimited."""
     given = parse_text(value, place).strip()
     match = _SIZE.fullmatch(given)
     if match is None:
@@ -86,9 +89,9 @@ def parse_one_or_more(value: Any, place: str) -> list[str]:
 
 
 def parse_pairs(value: Any, place: str) -> dict[str, Any]:
-    """Return texts, from ``{A: 1}`` or ``["A=1", "B"]``.
+    """Parse ``{A: 1}`` or ``["A=1", "B"]`` into a mapping of strings.
 
-    A name without a value has None; one with `!reset` keeps it.
+    A name without a value maps to None. A `!reset` marker is preserved.
     """
     if isinstance(value, list):
         split = [item.partition("=") for item in parse_texts(value, place)]
@@ -105,9 +108,9 @@ def parse_labels(value: Any, place: str) -> dict[str, Any]:
 
 
 def parse_command(value: Any, place: str) -> list[str] | None:
-    """Parse a command. A text is split into words as a shell does, but nothing else of it is a shell's.
+    """Parse a command. A string is split into words as in a shell, but no other shell syntax applies.
 
-    Unlike there, a backslash in double quotes escapes every character. ``\\n`` is a new line, and ``\\t`` a tab.
+    Unlike in a shell, a backslash in double quotes escapes every character. ``\\n`` is a new line, and ``\\t`` a tab.
     """
     if not isinstance(value, str):
         return None if value is None else parse_texts(value, place)

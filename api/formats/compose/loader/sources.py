@@ -1,4 +1,4 @@
-"""The files of a project as they are written, from which a node can read the project again."""
+"""Collects a compose project's unparsed source files, so that a node can load the project again later."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consensus.model.versions import written
 _NAMES = re.compile(
     r"\$\{?([A-Za-z_]\w*)|(?:^|[\[{,])\s*(?:-\s+)?[\"']?([A-Za-z_]\w*)[\"']?\s*:?\s*(?=$|[\]},])", re.MULTILINE
 )
-"""Variables in a compose file: ``${NAME}``, and items such as ``- NAME`` that pass one on."""
+"""Matches variable names in a compose file: ``${NAME}``, and pass-through items such as ``- NAME``."""
 
 
 def collect_sources(
@@ -31,13 +31,15 @@ def collect_sources(
     env_files: Sequence[Path] = (),
     profiles: Collection[str] = (),
 ) -> dict[str, Any]:
-    """Return the fields of `api.formats.compose.files.ComposeFiles`. Contents of secrets are not in them.
+    """Return the project's source files as the fields of `api.formats.compose.files.ComposeFiles`.
+
+    The contents of secrets are not included.
 
     Args:
-        project: with its local files.
-        files: the compose files, of which later ones override earlier ones.
+        project: the project, with its local files embedded.
+        files: the compose files. Later files override earlier ones.
         read: the contents of all files that were read to load the project.
-        environment, env_files, profiles: as for `load`. Of `environment`, only the variables that the files name count.
+        environment, env_files, profiles: as for `load`. Only the `environment` variables that the files use are kept.
     """
     first, *others = map(_make_absolute, files)
     folder = first.parent
@@ -99,7 +101,7 @@ def find_names(text: str) -> Iterator[str]:
 
 
 def _describe_file(path: Path, data: bytes, *, with_owner: bool) -> dict[str, Any]:
-    """Return the fields of a LocalFile that differ from their defaults. The owner counts only `with_owner`."""
+    """Return the non-default fields of a LocalFile. The owner alone counts as non-default only if `with_owner`."""
     content, encoding = written(data)
     file: dict[str, Any] = {"content": content}
     if encoding != "text":

@@ -1,4 +1,4 @@
-"""The short form of a mount: ``[SOURCE:]TARGET[:MODE,…]``. A source that is a path is a bind mount."""
+"""Parses compose's short syntax for mounts, ``[SOURCE:]TARGET[:MODE,…]``. A path as source means a bind mount."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
 
 
 def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
-    """Return the long form. Relative sources are below `folder`. Raises ComposeError."""
+    """Expand a mount to the long syntax, resolving a relative source against `folder`. Raises ComposeError."""
     parts = _split_parts(short)
     if not 1 <= len(parts) <= 3 or not all(parts):
         raise ComposeError(f"{place}: expected [SOURCE:]TARGET[:MODE], got {short!r}")
@@ -35,23 +35,23 @@ def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
             options.setdefault("bind", {})["selinux"] = mode
         elif mode in _PROPAGATION:
             options.setdefault("bind", {})["propagation"] = mode
-        elif mode not in ("cached", "delegated", "consistent"):  # of Docker Desktop; they changed only its speed
+        elif mode not in ("cached", "delegated", "consistent"):  # Docker Desktop's performance hints
             raise ComposeError(f"{place}: expected ro, rw, nocopy, z or Z after the path, got {mode!r}")
     return {**mount, **options}
 
 
 def is_path(source: str) -> bool:
-    """Return whether a mount's source is a path of the machine, and not the name of a volume."""
+    """Return whether a mount's source is a host path rather than a volume name."""
     return source.startswith((".", "/", "~", "\\")) or _DRIVE.match(source) is not None
 
 
 def resolve_path(path: str, folder: Path) -> str:
-    """Return `path` as an absolute path; a relative one is below `folder`."""
+    """Return `path` as an absolute path, resolving a relative path against `folder`."""
     if _DRIVE.match(path) or path.startswith("\\\\"):
         return str(PureWindowsPath(path))
     if path.startswith("/"):
         return path
-    # Without a look at symbolic links, which may differ on the nodes.
+    # Do not resolve symbolic links, which may differ on the nodes.
     return os.path.normpath(folder / Path(path).expanduser())
 
 

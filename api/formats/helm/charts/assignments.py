@@ -1,4 +1,4 @@
-"""Values that are set one by one, as by ``--set``. Pure.
+"""Parses the value assignments of Helm's ``--set`` flag and its variants. Pure.
 
 https://helm.sh/docs/intro/using_helm/#the-format-and-limitations-of---set
 """
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Literal
 
 Kind = Literal["typed", "text", "file", "json", "literal"]
-"""The flags --set, --set-string, --set-file, --set-json and --set-literal."""
+"""The type of assignment, corresponding to --set, --set-string, --set-file, --set-json and --set-literal."""
 Read = Callable[[str], str]
 MOST_ITEMS = 65536
 _WHOLE = re.compile(r"0|[+-]?[1-9][0-9]*")
@@ -19,9 +19,9 @@ _WORDS = {"true": True, "false": False, "null": None}
 
 
 def assign(values: dict[str, Any], text: str, kind: Kind = "typed", *, read: Read = lambda name: name) -> None:
-    """Change `values` as `text` says, such as ``a.b=1,list[0]=x``. Raises ValueError.
+    """Apply the assignments in `text`, such as ``a.b=1,list[0]=x``, to `values` in place. Raises ValueError.
 
-    `read` returns the text of a file, for the kind `file`.
+    For the kind `file`, `read` is called to get a file's text.
     """
     if kind == "json" and text.lstrip().startswith("{"):
         _merge(values, _parse_object(text))
@@ -32,7 +32,7 @@ def assign(values: dict[str, Any], text: str, kind: Kind = "typed", *, read: Rea
 
 
 def parse_typed(text: str) -> Any:
-    """Return the value that `text` means: true, false, null and whole numbers have their type."""
+    """Convert `text` to a boolean, None or an integer if it spells one, and otherwise return it unchanged."""
     if text.lower() in _WORDS:
         return _WORDS[text.lower()]
     is_number = _WHOLE.fullmatch(text) is not None and -(2**63) <= int(text) < 2**63
@@ -54,7 +54,10 @@ class _Reader:
         return ValueError(f"expected {expected}, got {self._text!r}")
 
     def _read_until(self, stops: str) -> tuple[str, str]:
-        """Return the text before the next of `stops`, and that character; "" at the end. A backslash makes one text."""
+        """Consume text up to the next character in `stops`, and return the text and that character ("" at the end).
+
+        A backslash escapes the following character.
+        """
         found = ""
         while not self.at_end:
             character = self._text[self._at]
@@ -86,7 +89,9 @@ class _Reader:
             raise self._make_error("KEY=VALUE")
 
     def _read_item(self, before: Any) -> list[Any]:
-        """Return the list `before` with the item whose number comes next."""
+        """Parse an indexed assignment, starting at the index, and return a copy of the list `before` with it
+        applied.
+        """
         number, stop = self._read_until("]")
         if stop != "]" or not number.isdecimal() or int(number) > MOST_ITEMS:
             raise self._make_error(f"a number up to {MOST_ITEMS} in brackets")

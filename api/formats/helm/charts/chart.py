@@ -1,4 +1,4 @@
-"""Helm charts: archives as the files that rendering needs.
+"""Unpacks a Helm chart archive into the metadata, values and templates that rendering needs.
 
 https://helm.sh/docs/topics/charts/
 """
@@ -22,7 +22,7 @@ from consensus.model.expansion import Allowance, TooLarge
 from runtime.tar_headers import BoundedMember
 
 MAX_BYTES = 64 * 1024 * 1024
-"""Unpacked. The largest public charts have a few MiB."""
+"""The maximum unpacked size of a chart. The largest public charts have a few MiB."""
 MAX_SUBCHART_LEVELS = 20
 _VALUES_PER_FILE = 20
 _PIECE_BYTES = 1024 * 1024
@@ -33,10 +33,10 @@ class Chart(Struct, frozen=True, kw_only=True):
     """A chart with its subcharts.
 
     Attributes:
-        metadata: Chart.yaml.
-        templates: by path within the chart, such as ``templates/web.yaml``.
-        files: all other files, also Chart.yaml.
-        schema: values.schema.json, or None.
+        metadata: the contents of Chart.yaml.
+        templates: the templates, keyed by path within the chart, such as ``templates/web.yaml``.
+        files: all other files, including Chart.yaml.
+        schema: the contents of values.schema.json, or None.
     """
 
     metadata: Mapping[str, Any]
@@ -64,7 +64,7 @@ class Chart(Struct, frozen=True, kw_only=True):
         return self.files.get(name, b"").decode(errors="replace")
 
     def find_problems(self) -> Iterator[tuple[str, str]]:
-        """Yield what is wrong with Chart.yaml, as ERROR or WARNING."""
+        """Lint the chart, yielding (severity, message) pairs. The severity is ERROR or WARNING."""
         if self.metadata.get("apiVersion") not in ("v1", "v2"):
             yield "ERROR", "Chart.yaml: apiVersion: expected v1 or v2"
         if not is_version(self.version):
@@ -78,7 +78,7 @@ class Chart(Struct, frozen=True, kw_only=True):
 
 
 class _Unpacking:
-    """The limits that a chart shares with all its subcharts."""
+    """The size limits that a chart shares with all its subcharts while it is unpacked."""
 
     def __init__(self) -> None:
         self.archives = Allowance("packed subcharts", max_bytes=MAX_BYTES)
@@ -100,7 +100,7 @@ def _read_archive(data: bytes, limits: _Unpacking, level: int) -> Chart:
 
 
 def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, bytes]:
-    """Return the files of a ``.tgz`` by their paths, which are below its folder. Raises ChartError."""
+    """Return the files of a ``.tgz``, keyed by path. Raises ChartError, also if a path leads outside the chart."""
     files: dict[str, bytes] = {}
     allowance = allowance or _Unpacking().archives
     try:
@@ -141,7 +141,7 @@ def parse_yaml(text: str | bytes, name: str, allowance: Allowance | None = None)
 
 
 def make_chart(files: Mapping[str, bytes]) -> Chart:
-    """Return the chart of `files`, which are by their paths within it. Raises ChartError."""
+    """Build a chart from `files`, which are keyed by their paths within the chart. Raises ChartError."""
     return _make_chart(files, _Unpacking(), 0)
 
 

@@ -1,8 +1,8 @@
-"""Renders a chart in a process of its own, with limits: templates of strangers may loop or fill the memory.
+"""Renders a Helm chart in a resource-limited child process, since untrusted templates may loop or fill memory.
 
-    python -m api.formats.helm.charts.child < request > answer
+    python -m api.formats.helm.charts.child < request > response
 
-Both are msgpack. The environment is empty.
+The request and the response are msgpack. The child's environment is empty.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _LONGEST_ERROR = 64 * 1024
 
 
 class _Answer(Struct, frozen=True):
-    """`error` is set if the chart cannot be rendered."""
+    """The child process's response: the rendered chart, or `error` if rendering failed."""
 
     chart: RenderedChart | None = None
     error: str = ""
@@ -57,7 +57,10 @@ async def render_apart(request: ChartRequest) -> RenderedChart:
 
 
 _START = "import sys; sys.path.append(sys.argv.pop(1)); from api.formats.helm.charts.child import main; main()"
-"""The isolated mode of Python finds installed packages only, but in development this one is not among them."""
+"""The child's start-up code. It extends the path because isolated mode finds only installed packages.
+
+In development, this package is not installed.
+"""
 
 
 def main() -> None:
@@ -66,7 +69,7 @@ def main() -> None:
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRequest)
     try:
         answer = _Answer(chart=_render_request(request))
-        # The daemon has no such limit on its memory.
+        # Limit the response's size, since the daemon that decodes it has no such memory limit.
         Allowance("aliases and templates").spend_tree(answer)
     except TooLarge as error:
         answer = _Answer(error=f"the rendered chart has {error}")

@@ -1,4 +1,4 @@
-"""Adds the subcharts that a chart lists, but does not contain.
+"""Fetches the subcharts that a Helm chart lists as dependencies but does not contain.
 
 https://helm.sh/docs/topics/charts/#managing-dependencies-with-the-dependencies-field
 """
@@ -24,7 +24,7 @@ MAX_FETCHED = 200
 
 
 async def complete(archive: bytes, repository_at: RepositoryAt, fetch: Fetch) -> bytes:
-    """Add the missing subcharts, as `HelmCharts.complete` describes."""
+    """Return the chart archive with its missing subcharts added. See `HelmCharts.complete`."""
     chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
     wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing(chart), MAX_FETCHED + 1)))
@@ -47,7 +47,7 @@ def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
     listed = {(each["name"], str(each.get("version") or "")): each for each in chart.dependencies}
     names = Counter(name for name, _ in listed)
     for (name, _), dependency in listed.items():
-        # As in Helm, a subchart may have another version than the listed one, unless several are listed.
+        # As in Helm, a subchart's version need not match the listed one, unless several versions are listed.
         several = names[name] > 1
         if not any(fits(dependency, each) if several else each.name == name for each in chart.subcharts):
             yield dependency
@@ -78,7 +78,7 @@ def find_locked_version(chart: Chart, dependency: Mapping[str, Any]) -> str:
 
 
 def _add_subcharts(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
-    """Return the archive with further ones in ``charts/``."""
+    """Return a copy of the archive with the `subcharts` archives added under ``charts/``."""
     result = io.BytesIO()
     with (
         tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as old,

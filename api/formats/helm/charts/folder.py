@@ -1,4 +1,4 @@
-"""The files of a chart's folder, without those that ``.helmignore`` names.
+"""Reads and packs a local Helm chart folder, skipping the files that ``.helmignore`` matches.
 
 https://helm.sh/docs/chart_template_guide/helm_ignore_file/
 """
@@ -29,7 +29,7 @@ def read_files(folder: Path) -> dict[str, bytes]:
 
 
 def pack_folder(folder: Path) -> bytes:
-    """Return the chart in `folder` as ``.tgz``, also with its subcharts at ``file://``. Raises ChartError, OSError."""
+    """Pack the chart in `folder`, including its ``file://`` subcharts, as ``.tgz``. Raises ChartError, OSError."""
     result = io.BytesIO()
     with tarfile.open(fileobj=result, mode="w:gz") as tar:
         _add(tar, folder.resolve(), folder.resolve().name)
@@ -52,7 +52,7 @@ def _add(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> Non
 
 
 class _Rule(Struct, frozen=True):
-    """A line of ``.helmignore``. `for_path`: whether it is for the whole path, and not for the name alone."""
+    """A line of ``.helmignore``. If `for_path`, the pattern matches the whole path rather than the base name."""
 
     pattern: str
     negated: bool = False

@@ -1,4 +1,4 @@
-"""Template functions that behave like Go's where `gotpl` is stricter or slower."""
+"""Replacements for Helm template functions where the `gotpl` engine is stricter or slower than Go."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def is_unequal(left: Any, right: Any) -> bool:
 
 
 def index(value: Any, *keys: Any) -> Any:
-    """Look up a value, as in ``index .Values "a" "b"``. A missing key is nothing, also below another missing one."""
+    """Look up a nested value, as in ``index .Values "a" "b"``. Returns None if any key on the way is missing."""
     for key in keys:
         if isinstance(value, Mapping):
             value = value.get(key)
@@ -47,12 +47,12 @@ def index(value: Any, *keys: Any) -> Any:
 
 
 def _unwrap_nil(value: Any) -> Any:
-    """Return `value`, or None for a literal ``nil``, which templates could not use again."""
+    """Convert the engine's literal ``nil`` to None, because templates could not use it again after it is stored."""
     return None if value is UNTYPED_NIL else value
 
 
 def make_dict(*pairs: Any) -> dict[str, Any]:
-    """Make a mapping, as in ``dict "a" 1 "b" nil``. A last key without a value gets an empty text."""
+    """Build a mapping, as in ``dict "a" 1 "b" nil``. A final key without a value gets an empty string."""
     padded = [*map(_unwrap_nil, pairs), ""]
     return {str(key): value for key, value in zip(padded[:-1:2], padded[1::2], strict=False)}
 
@@ -91,7 +91,7 @@ def format_yaml(value: Any) -> str:
 def printf(text: str, *values: Any) -> str:
     """Format values, as in ``printf "%.0f" 80``.
 
-    In Go, numbers from YAML are floats, so that charts print whole ones with ``%f``, too.
+    In Go, numbers from YAML are floats, so charts also format integers with ``%f``.
     """
     verbs = [verb for verb in _VERB.findall(text) if verb != "%"]
     floats = [

@@ -1,7 +1,7 @@
-"""The ``index.yaml`` of a repository. Pure.
+"""Lazy parser for a Helm repository's ``index.yaml``. Pure.
 
-Some indexes have 15 MB, which take half a minute to parse. So only the entries that are asked for are parsed. Threads
-do this, but a long regular expression would hold the event loop nevertheless: each search here ends within a chart.
+Some indexes are 15 MB, and take half a minute to parse. So only the requested entries are parsed. This runs in worker
+threads, but a long regex search would still block the event loop, so each search here is confined to one chart.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ _VERSION = re.compile(rb"""(?:- |\n)( *)version: *["']?([^"'\s]+)""")
 
 
 class _Chart(Struct, frozen=True):
-    """The lines about a chart."""
+    """The unparsed block of index lines for one chart."""
 
     name: str
     block: bytes
 
     def items(self) -> dict[str, bytes | dict[str, Any]]:
-        """Return the entries by version, in most indexes still as text."""
+        """Return the chart's entries, keyed by version. For most indexes, they are still unparsed text."""
         head, _, rest = self.block.partition(b"\n")
         dash = re.match(rb" *- ", rest)
         if head.strip().endswith(b":") and dash is not None:
@@ -46,7 +46,7 @@ class _JsonIndex(Struct, frozen=True):
 
 
 def _read_version(item: bytes, depth: int) -> str | None:
-    """Return the version in the text of an entry, whose keys have `depth` characters before them."""
+    """Extract the version from an entry's text, in which the keys are indented by `depth` characters."""
     for match in _VERSION.finditer(item):
         is_first = match.start() + 2 == depth
         if is_first or (match[0].startswith(b"\n") and len(match[1]) == depth):
@@ -55,7 +55,7 @@ def _read_version(item: bytes, depth: int) -> str | None:
 
 
 def split_json_lines(index: bytes) -> bytes:
-    """Return the same index with a line for each field, if it is JSON, as `helm repo index --json` writes it.
+    """Convert a JSON index, as `helm repo index --json` writes it, to one field per line. YAML is returned as is.
 
     Raises ChartError.
     """
@@ -75,7 +75,10 @@ def split_json_lines(index: bytes) -> bytes:
 
 
 def find_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
-    """Return the entries of `chart` by version, for `entry`. Empty if there is no such chart. Raises ChartError."""
+    """Return the entries of `chart`, keyed by version, or {} if there is no such chart. Raises ChartError.
+
+    `parse_entry` parses each of them.
+    """
     top, indent = _locate_entries(index)
     heads = (indent + quote + chart.encode() + quote + b":" for quote in (b"", b'"', b"'") if indent)
     start = next((found for head in heads if (found := index.find(head, top)) >= 0), None)
@@ -91,7 +94,7 @@ def parse_entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_shown_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
-    """Return the fields of an entry that a search shows. Parsing only their lines makes searches twice as fast."""
+    """Parse only the fields of an entry that search results show, which makes searches twice as fast."""
     if isinstance(found, dict):
         return found
     dash = found[: found.find(b"- ") + 2]
@@ -108,7 +111,7 @@ def _parse_shown_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
 
 
 def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
-    """Yield the charts in the order of their names, each with its newest version first. Raises ChartError."""
+    """Yield the matching chart versions, sorted by name and then newest first. Raises ChartError."""
     keyword = wanted.keyword.lower()
     for chart in sorted(_list_charts(index), key=lambda chart: chart.name):
         if keyword.encode() not in chart.block.lower():
@@ -130,9 +133,9 @@ def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
 
 
 def choose_version(index: bytes, chart: str, version: str, *, devel: bool = False) -> tuple[str, dict[str, Any]] | None:
-    """Return the newest version of `chart` that meets `version`, and its entry; None if there is no such chart.
+    """Return the newest version of `chart` that satisfies `version`, with its entry; None if the chart is unknown.
 
-    Raises ChartError, which names the versions that there are.
+    Raises ChartError, listing the available versions, if none satisfies the constraint.
     """
     found = find_entries(index, chart)
     if not found:
@@ -149,7 +152,7 @@ def make_version_error(chart: str, version: str, known: Any) -> ChartError:
 
 
 def _locate_entries(index: bytes) -> tuple[int, bytes]:
-    """Return where `entries` begins, and the newline and spaces before the name of each chart; b"" without charts."""
+    """Return the offset of `entries`, and the newline and indent before each chart name (b"" if there are none)."""
     top = 0 if index.startswith(b"entries:") else index.find(b"\nentries:") + 1
     if not index.startswith(b"entries:", top):
         raise ChartError("index.yaml: expected `entries`")
@@ -158,7 +161,7 @@ def _locate_entries(index: bytes) -> tuple[int, bytes]:
 
 
 def _cut_block(index: bytes, indent: bytes, start: int) -> bytes:
-    """Return the lines of the chart whose name begins at `start`, with the newline before it."""
+    """Return one chart's block of lines. `start` is the offset of the newline before its name."""
     # The block ends at the next key of the same depth. Its items may begin at that depth, too.
     end = re.compile(rb"^(?! )|^" + indent.strip(b"\n") + rb"(?![ #-])", re.MULTILINE).search(index, start + 2)
     return index[start + 1 : None if end is None else end.start()]

@@ -1,4 +1,4 @@
-"""What the function `lookup` of templates finds. Pure."""
+"""Implements Helm's template function `lookup` over a release's known objects. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from api.formats.helm.charts.rendering import Lookup
 
 
 def make_lookup(known: Sequence[Mapping[str, Any]]) -> Lookup:
-    """Find one object of `known`, or without a name all of its kind. Nothing is {}, as in Helm."""
+    """Build a `lookup` function that finds an object in `known`, or all objects of a kind if the name is empty.
+
+    As in Helm, it returns {} if nothing is found.
+    """
     stored = list(map(_convert_string_data, known))
 
     def lookup(version: str, kind: str, namespace: str, name: str) -> Any:
@@ -23,7 +26,7 @@ def make_lookup(known: Sequence[Mapping[str, Any]]) -> Lookup:
 
 
 def _convert_string_data(document: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return `document` as Kubernetes returns it: it moves `stringData` to `data`."""
+    """Move a Secret's `stringData` into `data`, as Kubernetes does when it stores the object."""
     plain = document.get("stringData")
     if document.get("kind") != "Secret" or not plain:
         return document

@@ -1,4 +1,4 @@
-"""Repositories, requests for charts and their results, as values."""
+"""Data types for Helm chart repositories, render requests, searches and their results."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from consensus.model.urls import without_login
 
 
 class ChartError(Exception):
-    """A chart, its values or a repository is invalid. The text is for the user."""
+    """A chart, its values or a repository is invalid. The message is shown to the user."""
 
 
 class ChartRepository(Struct, frozen=True, kw_only=True):
-    """A repository.
+    """A Helm chart repository.
 
     Attributes:
-        name: "" if it was not added to the cluster.
-        url: begins with ``https://``, ``http://`` or ``oci://``. A login in it becomes `username` and `password`.
-        namespace: whose logins to image registries count for ``oci://``, if there is no username.
+        name: the repository's name; "" if it was not added to the cluster.
+        url: begins with ``https://``, ``http://`` or ``oci://``. Credentials in it are moved to `username` and
+            `password`.
+        namespace: the namespace whose image registry credentials are used for ``oci://`` if there is no username.
     """
 
     name: str = ""
@@ -32,7 +33,7 @@ class ChartRepository(Struct, frozen=True, kw_only=True):
     namespace: str = ""
 
     def __post_init__(self) -> None:
-        """Answers and errors show the URL."""
+        """Move any credentials out of the URL, because responses and errors show the URL."""
         if (plain := without_login(self.url)) != self.url:
             login = self.url.partition("://")[2].partition("/")[0].rpartition("@")[0]
             username, _, password = login.partition(":")
@@ -51,17 +52,17 @@ class ChartRepository(Struct, frozen=True, kw_only=True):
         return [("name", self.name), ("url", self.url)]
 
     def __repr__(self) -> str:
-        # Without the password, in case that an error or a log line contains it.
+        # Omit the password, in case this ends up in an error or a log line.
         return f"ChartRepository({self.name!r}, {self.url!r})"
 
 
 class ChartRequest(Struct, frozen=True, kw_only=True):
-    """A chart to render for a release.
+    """A request to render a chart for a release.
 
     Attributes:
         archive: the chart as ``.tgz``.
-        known: the objects of the release so far, which `lookup` finds.
-        checks_values: whether the chart's schema must fit.
+        known: the release's existing objects, which the template function `lookup` can find.
+        checks_values: whether to validate the values against the chart's schema.
     """
 
     archive: bytes
@@ -74,7 +75,10 @@ class ChartRequest(Struct, frozen=True, kw_only=True):
 
 
 class RenderedChart(Struct, frozen=True, kw_only=True):
-    """A chart as Kubernetes objects. `sources`: the template of each, such as ``nginx/templates/svc.yaml``."""
+    """A chart rendered to Kubernetes objects.
+
+    `sources` names the template of each object, such as ``nginx/templates/svc.yaml``.
+    """
 
     chart: str
     version: str
@@ -95,13 +99,13 @@ class ChartVersion(Struct, frozen=True, kw_only=True):
 
 
 class ChartSearch(Struct, frozen=True, kw_only=True):
-    """Which charts to find.
+    """The criteria of a chart search.
 
     Attributes:
-        keyword: a part of the name, the description or a keyword, in any case; "" for all.
-        version: a constraint; by default the newest release.
-        all_versions: whether to return all versions, and not the newest one.
-        devel: whether pre-releases count.
+        keyword: a case-insensitive substring of the name, the description or a keyword; "" matches all charts.
+        version: a version constraint. Defaults to the newest release.
+        all_versions: whether to return all versions rather than only the newest.
+        devel: whether to include pre-releases.
     """
 
     keyword: str = ""
@@ -111,11 +115,11 @@ class ChartSearch(Struct, frozen=True, kw_only=True):
 
 
 RepositoryAt = Callable[[str], ChartRepository | None]
-"""The repository that a chart's dependency names: by its URL, or by its name as ``@name`` or ``alias:name``."""
+"""A function that resolves a dependency's repository, given as a URL, ``@name`` or ``alias:name``."""
 
 
 def overlay_values(below: dict[str, Any], above: dict[str, Any]) -> dict[str, Any]:
-    """Return the values `above` over those `below`, mapping by mapping."""
+    """Merge the values `above` over `below`, recursing into mappings."""
     result = dict(below)
     for key, value in above.items():
         both = isinstance(value, dict) and isinstance(result.get(key), dict)

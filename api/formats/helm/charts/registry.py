@@ -1,4 +1,4 @@
-"""Finds charts in OCI registries by the references that Helm takes.
+"""Fetches Helm charts from OCI registries, using Helm's reference syntax.
 
 https://helm.sh/docs/topics/registries/
 """
@@ -16,7 +16,7 @@ from api.formats.helm.charts.versions import find_newest, is_version
 from runtime.engine.registry_client import AccessRefused, Manifest, NotInRegistry, RegistryClient, RegistryError
 
 _LAYERS = ("application/vnd.cncf.helm.chart.content.v1.tar+gzip", "application/tar+gzip")
-"""The second is what Helm pushed before 3.7."""
+"""The media types of chart layers. Helm pushed the second type before version 3.7."""
 
 
 async def fetch_from_registry(
@@ -55,7 +55,7 @@ async def fetch_from_registry(
 
 
 async def _check_tag(client: RegistryClient, path: str, tag: str, digest: str) -> None:
-    """Raise ChartError if `tag` has another digest. As in Helm, it need not exist."""
+    """Raise ChartError if `tag` points to a different digest. As in Helm, the tag need not exist."""
     with suppress(NotInRegistry):
         if tag and (found := await client.resolve(path, _make_tag(tag))) not in (None, digest):
             raise ChartError(f"version {tag} has the digest {found}, not {digest}")
@@ -65,7 +65,7 @@ async def _find_version(client: RegistryClient, path: str, name: str, version: s
     """Return the manifest of the newest version that meets the constraint `version`."""
     is_exact = is_version(version)
     if is_exact:
-        # Without the list of tags, which not all logins may read. It is needed for tags such as v1.2.3.
+        # Try without listing tags, which some credentials may not do. The list is needed only for tags such as v1.2.3.
         with suppress(NotInRegistry):
             return await client.fetch_manifest(path, _make_tag(version))
     try:
@@ -81,5 +81,5 @@ async def _find_version(client: RegistryClient, path: str, name: str, version: s
 
 
 def _make_tag(version: str) -> str:
-    """Return the tag of a version: tags cannot have a plus sign."""
+    """Convert a version to an OCI tag, which cannot contain a plus sign."""
     return version.strip().replace("+", "_")

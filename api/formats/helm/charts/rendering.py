@@ -1,4 +1,6 @@
-"""Renders a chart with the template engine `gotpl`, as ``helm template`` does. Pure, but random functions are random.
+"""Renders a Helm chart with the template engine `gotpl`, as ``helm template`` does.
+
+Pure, except for the random template functions.
 
 https://helm.sh/docs/chart_template_guide/builtin_objects/
 """
@@ -24,7 +26,7 @@ from api.formats.helm.charts.schema import check
 from api.formats.helm.charts.values import prepare_values
 
 KUBERNETES = "1.34"
-"""The version that charts see. Newer ones of public charts refuse old versions."""
+"""The Kubernetes version that charts see. Recent public charts reject old versions."""
 _API_VERSIONS = (
     "v1", "apps/v1", "batch/v1", "autoscaling/v1", "autoscaling/v2", "networking.k8s.io/v1", "policy/v1",
     "rbac.authorization.k8s.io/v1", "storage.k8s.io/v1", "apiextensions.k8s.io/v1", "admissionregistration.k8s.io/v1",
@@ -44,7 +46,7 @@ class Release(Struct, frozen=True, kw_only=True):
 
 
 class Rendered(Struct, frozen=True, kw_only=True):
-    """The objects in the order of the files, the template of each, and the notes for the user."""
+    """The result of rendering: the objects in file order, each object's template, and the notes for the user."""
 
     objects: list[dict[str, Any]]
     sources: list[str]
@@ -52,7 +54,7 @@ class Rendered(Struct, frozen=True, kw_only=True):
 
 
 class Files(dict[str, bytes]):
-    """`.Files`: the files of a chart besides its templates."""
+    """The template object `.Files`, which holds a chart's non-template files."""
 
     def __gotemplate_lookup__(self, name: str) -> object:
         """Return the method that a template calls."""
@@ -85,15 +87,15 @@ def render(
     lookup: Lookup = lambda *_: {},
     checks_values: bool = True,
 ) -> Rendered:
-    """Return the objects of `chart`.
+    """Render `chart` to Kubernetes objects.
 
     Args:
-        values: those of the user, which override the chart's.
-        checks_values: whether the chart's schema must fit.
+        values: the user's values, which override the chart's.
+        checks_values: whether to validate the values against the chart's schema.
         lookup: returns an object by API version, kind, namespace and name, or {}.
 
     Raises:
-        ChartError: a template failed, or its result is not YAML. The message is Helm's.
+        ChartError: a template failed, or its result is not YAML. The message matches Helm's.
     """
     chart, values = prepare_values(chart, values)
     if checks_values:
@@ -137,7 +139,10 @@ def _collect(
     *,
     is_root: bool,
 ) -> dict[str, Any]:
-    """Add the templates of `chart` and its subcharts by their full paths. Returns the context of the chart."""
+    """Add the templates of `chart` and its subcharts to `sources` and `contexts`, and return the chart's context.
+
+    Both are keyed by the templates' full paths.
+    """
     context: dict[str, Any] = {
         **common,
         "Chart": _convert_metadata(chart, is_root=is_root),
@@ -165,9 +170,10 @@ _KEYWORDS = ("if", "range", "with", "template", "block", "break", "continue", "d
 
 
 def _insert_spaces(text: str) -> str:
-    """Return `text` with ``range .Values`` for ``range.Values``, and ``(merge).Values`` for ``merge.Values``.
+    """Rewrite ``range.Values`` as ``range .Values``, and ``merge.Values`` as ``(merge).Values``.
 
-    Go allows both, and public charts have them by mistake. `.Values.AsMap` are the same values with another type of Go.
+    Go accepts both forms, and public charts contain them by mistake. `.Values.AsMap` is also replaced, since it is the
+    same values with a different Go type.
     """
 
     def word(match: re.Match[str]) -> str:
@@ -209,7 +215,7 @@ def _parse_objects(name: str, text: str) -> Iterator[dict[str, Any]]:
 
 
 def _matches(name: str, pattern: str) -> bool:
-    """Match as Go's glob does with separators: ``*`` stays within a folder, ``**`` does not."""
+    """Match a path as Go's glob does: ``*`` does not cross a slash, but ``**`` does."""
     if "**" in pattern:
         return fnmatch.fnmatchcase(name, pattern.replace("**", "*"))
     return name.count("/") == pattern.count("/") and fnmatch.fnmatchcase(name, pattern)

@@ -1,4 +1,4 @@
-"""Fetches charts from HTTP and OCI repositories.
+"""Fetches Helm charts from HTTP and OCI repositories.
 
 https://helm.sh/docs/topics/chart_repository/
 """
@@ -36,7 +36,7 @@ async def fetch(
     devel: bool = False,
     logins: RegistryLogins | None = None,
 ) -> bytes:
-    """Fetch a chart, as `HelmCharts.fetch` describes."""
+    """Fetch a chart's archive from a repository. See `HelmCharts.fetch`."""
 
     async def work(source: Source) -> bytes:
         if not chart:
@@ -49,7 +49,7 @@ async def fetch(
 
 
 async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
-    """Search a repository, as `HelmCharts.search` describes."""
+    """Search a repository's index for charts. See `HelmCharts.search`."""
     if repository.is_oci:
         raise ChartError(
             "registries cannot be searched; name the chart, as in `hivemind helm show chart REPOSITORY/CHART`"
@@ -79,7 +79,7 @@ async def _ask(
 
 
 class Source:
-    """A repository, for the time of one request."""
+    """A client for one repository, which lives for the duration of one request."""
 
     def __init__(self, client: httpx2.AsyncClient, repository: ChartRepository, logins: RegistryLogins) -> None:
         self._client = client
@@ -87,7 +87,7 @@ class Source:
         self._logins = logins
 
     async def _get(self, url: str, headers: Mapping[str, str]) -> httpx2.Response:
-        """Send a GET request. Raises ChartError if the answer is too long."""
+        """Send a GET request. Raises ChartError if the response is too large."""
         async with self._client.stream("GET", url, headers=dict(headers)) as response:
             pieces, size = [], 0
             async for piece in response.aiter_bytes():
@@ -95,7 +95,7 @@ class Source:
                 size += len(piece)
                 if size > MAX_BYTES:
                     raise ChartError(f"{url}: expected {MAX_BYTES >> 20} MiB at most")
-            # In a thread, because 15 MB take 20 ms.
+            # Use a thread, because joining 15 MB takes 20 ms.
             response._content = await trio.to_thread.run_sync(b"".join, pieces)
             return response
 
@@ -134,14 +134,14 @@ class Source:
             place, _, name = url.rpartition("/")
             other = ChartRepository(url=place, namespace=self._repository.namespace)
             return await self.fetch_from_registry(other, name, "" if ":" in name else chosen)
-        # Charts may be on another host or without TLS, where the login must not go.
+        # Do not send the credentials if the chart is on another host, or its URL drops TLS.
         same = urlsplit(url)[:2] in (urlsplit(base)[:2], ("https", urlsplit(base).netloc))
         return self._check(await self._get(url, self._basic if same else {}), url)
 
     async def fetch_from_registry(
         self, repository: ChartRepository, chart: str, version: str, *, devel: bool = False
     ) -> bytes:
-        """Fetch a chart with the login of `repository`, or else with its namespace's login to the registry."""
+        """Fetch a chart from an OCI registry, with the repository's credentials or else those of its namespace."""
         if repository.namespace and repository.username is None:
             image = f"{repository.url.removeprefix('oci://')}/{chart}"
             try:

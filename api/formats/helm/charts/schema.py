@@ -1,4 +1,4 @@
-"""Checks values against the values.schema.json of a chart and its subcharts.
+"""Validates Helm values against the values.schema.json of a chart and its subcharts.
 
 https://helm.sh/docs/topics/charts/#schema-files
 """
@@ -21,7 +21,7 @@ _MOST = 10
 
 
 def check(chart: Chart, values: Mapping[str, Any]) -> None:
-    """Check values against the schemas of a chart and its subcharts. Raises ChartError with all faults, up to 10."""
+    """Validate values against the schemas of a chart and its subcharts. Raises ChartError with up to 10 errors."""
     faults = list(_find_faults(chart, values, ""))
     if faults:
         more = [f"and {len(faults) - _MOST} more"] if len(faults) > _MOST else []

@@ -1,4 +1,4 @@
-"""Fetches, searches and renders charts for the API."""
+"""Fetches, searches and renders Helm charts for the API."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from api.formats.helm.charts.model import (
 )
 
 _MOST_AT_ONCE = 2
-"""Each rendering may take up to 2 GiB."""
+"""The limit on concurrent renders, and on concurrent searches. Each render may use up to 2 GiB."""
 
 
 class HelmCharts:
-    """One for each node, which limits the work at once. All methods raise ChartError."""
+    """A node's Helm chart service, which limits concurrent work. All methods may raise ChartError."""
 
     def __init__(self, deps: Deps) -> None:
         self._logins = deps.logins
@@ -30,18 +30,18 @@ class HelmCharts:
         self._searches = trio.CapacityLimiter(_MOST_AT_ONCE)
 
     async def fetch(self, source: ChartRepository, chart: str, version: str = "", *, devel: bool = False) -> bytes:
-        """Return the archive of the newest version of `chart` that meets `version`, such as ``^1.2``.
+        """Return the archive of the newest version of `chart` that satisfies `version`, such as ``^1.2``.
 
-        `chart` "" is the archive at the URL of `source` itself.
+        If `chart` is "", the URL of `source` is itself the archive.
         """
         return await repository.fetch(self._urls, source, chart, version, devel=devel, logins=self._logins)
 
     async def complete(self, archive: bytes, repository_at: RepositoryAt) -> bytes:
-        """Return the chart with the subcharts that Chart.yaml lists and `charts/` lacks."""
+        """Return the chart archive with the subcharts that Chart.yaml lists but `charts/` lacks."""
         return await dependencies.complete(archive, repository_at, self.fetch)
 
     async def search(self, source: ChartRepository, search: ChartSearch) -> list[ChartVersion]:
-        """Return the charts of a repository by name, each with its newest version first."""
+        """Return the matching chart versions in a repository, sorted by name and then newest first."""
         async with self._searches:
             return await repository.search(self._urls, source, search)
 

@@ -1,6 +1,7 @@
-"""Which subcharts are rendered, and with which values. Pure.
+"""Decides which of a Helm chart's subcharts are enabled, and computes the values for each. Pure.
 
-https://helm.sh/docs/chart_template_guide/subcharts_and_globals/ and https://helm.sh/docs/topics/charts/#chart-dependencies
+https://helm.sh/docs/chart_template_guide/subcharts_and_globals/ and
+https://helm.sh/docs/topics/charts/#chart-dependencies
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ GLOBAL = "global"
 
 
 def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Values]:
-    """Return `chart` with its enabled subcharts only, and the values for it and for them, under their names.
+    """Return `chart` with only its enabled subcharts, and the merged values, with each subchart's under its name.
 
     Raises:
         ChartError: a subchart is missing, or its values are not a mapping.
@@ -35,14 +36,14 @@ def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Value
 def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, Any]) -> Chart:
     """Return `chart` without the subcharts that a condition or a tag disables.
 
-    Those with an alias have it as their name.
+    A subchart that has an alias is renamed to it.
     """
     if not chart.dependencies:
         return chart
     tags = {**_get_table(values, "tags"), **tags}
     enabled = [each for each in chart.dependencies if _is_enabled(each, values, tags)]
     disabled = {_get_name(each) for each in chart.dependencies if each not in enabled}
-    # As in Helm, a subchart of another version than the listed one is rendered under its own name.
+    # As in Helm, a subchart whose version does not match the listed one is rendered under its own name.
     subcharts = [
         each
         for each in chart.subcharts
@@ -64,13 +65,16 @@ def _get_name(dependency: Mapping[str, Any]) -> str:
 
 
 def fits(dependency: Mapping[str, Any], chart: Chart) -> bool:
-    """Return whether `chart` is the subchart that `dependency` means."""
+    """Return whether `chart` matches the name and version constraint of `dependency`."""
     version = str(dependency.get("version") or "")
     return chart.name == dependency["name"] and (not version or find_newest([chart.version], version) is not None)
 
 
 def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
-    """Return the first condition that is a boolean decides, else the tags: one that is true suffices."""
+    """Return whether a dependency is enabled.
+
+    The first condition that resolves to a boolean decides. Otherwise the tags decide, and one true tag is enough.
+    """
     for condition in str(dependency.get("condition") or "").split(","):
         value = _look_up(values, condition.strip()) if condition.strip() else None
         if isinstance(value, bool):
@@ -80,7 +84,7 @@ def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: 
 
 
 def _apply_imports(chart: Chart) -> Chart:
-    """Return `chart` with the values that it imports from its subcharts (`import-values`) among its defaults."""
+    """Add the values that `chart` imports from its subcharts (`import-values`) to its defaults."""
     chart = replace(chart, subcharts=tuple(map(_apply_imports, chart.subcharts)))
     if not any(dependency.get("import-values") for dependency in chart.dependencies):
         return chart
@@ -103,15 +107,15 @@ def _list_imports(dependency: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield each["child"], each["parent"]
 
 
-# -- defaults below what is given. None removes a default. With `keep_none`, it stays until a later step removes more.
+# -- merging given values over defaults. None removes a default. With `keep_none`, the None is kept for a later merge.
 
 
 def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Values:
-    """Return the values of `chart`, and under their names those of its subcharts, to which `global` is handed down."""
+    """Merge `given` over the defaults of `chart` and its subcharts, passing `global` down to the subcharts."""
     values = dict(given)
     names = {each.name for each in chart.subcharts}
     for key, default in chart.values.items():
-        # A subchart may have defaults that a None of this chart removes.
+        # Keep None for a subchart, since it may remove one of the subchart's own defaults.
         keeps = keep_none or key in names
         if key not in given:
             if default is not None or keep_none:
@@ -130,7 +134,7 @@ def _complete(chart: Chart, given: Mapping[str, Any], *, keep_none: bool) -> Val
 
 
 def _inherit_globals(above: Mapping[str, Any], own: Mapping[str, Any]) -> Values:
-    """Return the `global` of a subchart, in which the values of the chart above count first."""
+    """Return a subchart's `global` values. The parent chart's values, `above`, take precedence."""
     result = dict(own)
     for key, value in above.items():
         present = own.get(key)
@@ -142,7 +146,7 @@ def _inherit_globals(above: Mapping[str, Any], own: Mapping[str, Any]) -> Values
 
 
 def _merge(above: Mapping[str, Any], below: Mapping[str, Any], *, keep_none: bool) -> Values:
-    """Return both mappings, in which the values of `above` count first."""
+    """Merge two mappings recursively. The values in `above` take precedence."""
     result = dict(above)
     for key, value in below.items():
         if key not in above:

@@ -1,4 +1,4 @@
-"""Versions of charts: https://semver.org/"""
+"""Matches Helm chart versions against constraints, following https://semver.org/"""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from api.formats.helm.charts.model import ChartError
 
 
 def find_newest(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> str | None:
-    """Return the highest of `versions` that meets `constraint`; None if none does. Raises ChartError."""
+    """Return the highest of `versions` that satisfies `constraint`, or None. Raises ChartError."""
     return next(iter(filter_versions(versions, constraint, devel=devel)), None)
 
 
 def filter_versions(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> list[str]:
-    """Return those of `versions` that meet `constraint`, such as ``^1.2``, ``>=1.2 <2`` or ``1.x``, the highest first.
+    """Return the `versions` that satisfy `constraint` (``^1.2``, ``>=1.2 <2``, ``1.x``), highest first.
 
     Pre-releases count only with `devel`, or if the constraint names one, as ``>0.0.0-0`` does. Raises ChartError for a
     malformed constraint.
