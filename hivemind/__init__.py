@@ -1,35 +1,35 @@
 """Hivemind's daemon, command line and Python client. docs/internals/architecture.md describes the design.
 
-__main__.py          ``python -m hivemind`` and the command ``hivemind``
-own_packages.py      imports this project's packages where others have the same names
-deferred_imports.py  imports libraries without the modules that this program does not need
-config.py            the daemon's settings from flags, environment, file and defaults; settings.py: their table
-secret_files.py      reads passwords, passphrases and keys from files
-own_address.py       finds this machine's advertised address, even during boot
-exception_groups.py  the first error of a group
-interruptible.py     runs asynchronous work so that Ctrl-C ends it
+__main__.py     the entry point of ``python -m hivemind`` and of the ``hivemind`` command
+own_packages.py  makes this project's packages take precedence over others with the same names
+deferred_imports.py  speeds up startup by deferring library modules that this program does not need
+config.py       loads the daemon's settings from flags, environment and file; settings.py: their definitions
+secret_files.py  reads passwords, passphrases and keys from files
+own_address.py  detects this machine's advertised address, even during boot
+exception_groups.py  extracts the first error from an exception group
+interruptible.py  runs async code so that Ctrl-C cancels it
 
-node/           assembles and runs the parts of a node
+node/           assembles and runs the components of a node
 machine/        the systemd unit, and the checks of `hivemind doctor`
 reboots/        rolling reboots
-installation/   distributes the program to other machines, and replaces it
+installation/   distributes Hivemind to other machines, and replaces the installed version
 upgrade/        rolling upgrades
 lifecycle/      creating, joining and leaving a cluster, and node removal
-backups/        the leader's side of stack backups
-recovery/       state backups, disaster recovery and offline repairs
+backups/        coordinates stack backups on the leader
+recovery/       backups of the cluster state, disaster recovery and offline repairs
 certificates/   TLS certificates for domains
-credentials/    certificates, keys and passwords while the node runs
+credentials/    manages a running node's certificates, keys and passwords
 api_server/     serves the API
 stack_drivers/  executes stack deploys and restores on the leader
-cluster/        this node's view of the others
+cluster/        this node's view of the other nodes
 orchestrator/   scheduling and reconciliation on the leader
 cloud/          machines at cloud providers
 peer/           mutual TLS connections between nodes
-observability/  log and metrics; exports/: to other systems; alerting/: alerts to their receivers
+observability/  logging and metrics; exports/: export to other systems; alerting/: alert notifications
 
 cli/            the command line; client/: the Python client
-from_checkout/  the process in which a node deploys a stack from git
-watching/       waits for deploys and prints their progress, for both; terminal/: prints tables and bars
+from_checkout/  the subprocess in which a node deploys a stack from git
+watching/       awaits deploys and prints their progress, for cli/ and from_checkout/; terminal/: tables and bars
 deploying/      the library that prepares and submits deploys
-dashboard/      the pages at ``/``; manual/: those at ``/docs``, from the Markdown in docs/
+dashboard/      the web dashboard at ``/``; manual/: the manual at ``/docs``, built from the Markdown in docs/
 """

@@ -1,4 +1,4 @@
-"""``python -m hivemind``, and the command ``hivemind``."""
+"""The entry point of ``python -m hivemind`` and of the ``hivemind`` command."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import gc
 
 
 def main() -> None:
-    # Commands end soon and leave little garbage, but the collector would take a fifth of their time.
+    # Commands are short-lived and create little garbage, but garbage collection would take a fifth of their run time.
     gc.set_threshold(100_000)
     from hivemind import deferred_imports, own_packages
 
@@ -17,7 +17,7 @@ def main() -> None:
     try:
         run()
     finally:
-        gc.freeze()  # leaves nothing for the last collections of the interpreter
+        gc.freeze()  # skips the interpreter's final garbage collections
 
 
 if __name__ == "__main__":

@@ -1,8 +1,9 @@
-"""The daemon's settings: one frozen object, from flags, environment, file and defaults, in that order.
+"""Loads the daemon's settings into one frozen object.
 
-`SETTINGS` (settings.py) has a row for each setting: its name (flag ``--data-dir``, file key ``data_dir``), its
-environment variable, its parser, and the values that it accepts. A wrong or unknown setting raises a ConfigError that
-says which setting, where it was set, and which values are valid.
+Flags take precedence over environment variables, then the config file, then the defaults. `SETTINGS` (settings.py) has
+a row for each setting: its name (flag ``--data-dir``, file key ``data_dir``), its environment variable, its parser, and
+the values that it accepts. An invalid or unknown setting raises a ConfigError that names the setting, where it was set,
+and the valid values.
 """
 
 from __future__ import annotations
@@ -29,34 +30,37 @@ from runtime.user_urls import Network
 
 
 class ConfigError(Exception):
-    """A setting is wrong; the text names the setting, its origin and the expected value."""
+    """An invalid setting. The message names the setting, where it was set, and the expected value."""
 
 
 class DaemonConfig(Struct, frozen=True, kw_only=True):
     """All settings of a daemon.
 
     Attributes:
-        restart_grace_s: a daemon that announced a restart keeps its tasks for this time. The default, 60 s, is longer
-            than an upgrade of the package takes.
-        lost_after_s: a node that gossip suspects is lost when its peer channel has not answered the leader for this
-            time. The default, 2 s, is longer than a TCP retransmission.
-        voter_grace_s: a lost voter keeps its vote for this time. In the default, 30 s, a virtual machine can reboot.
-        deploy_watch_s: new replicas must keep running for this time before their deploy has succeeded. Most programs
-            that lack a module, a variable or memory crash within the default, 10 s.
-        leader_wait_s: a request waits this long for a leader, then it is answered with 503. An election takes 1 to 3 s.
-        token_key_lifetime_s: age at which the key that signs the API's tokens is replaced; at least a day, which is
-            the lifetime of a token.
-        reboot_command: the program and arguments that reboot the machine. By default only the systemd service does so.
-        offline_start_after_s: a daemon that finds no leader starts its tasks after this time, from its own replica.
-        safe_mode: the daemon starts without its optional parts.
+        restart_grace_s: how long a daemon that announced a restart keeps its tasks. The default, 60 s, is longer than a
+            package upgrade takes.
+        lost_after_s: a node that gossip suspects is declared lost once its peer channel has not responded to the leader
+            for this long. The default, 2 s, is longer than a TCP retransmission.
+        voter_grace_s: how long a lost voter keeps its vote. The default, 30 s, is enough for a virtual machine to
+            reboot.
+        deploy_watch_s: how long new replicas must keep running for their deploy to succeed. Most programs that lack a
+            module, a variable or memory crash within the default, 10 s.
+        leader_wait_s: how long a request waits for a leader before it fails with 503. An election takes 1 to 3 s.
+        token_key_lifetime_s: the age at which the key that signs API tokens is rotated. At least a day, which is the
+            lifetime of a token.
+        reboot_command: the program and arguments that reboot the machine. By default, only a daemon that runs as the
+            systemd service can reboot it.
+        offline_start_after_s: how long a daemon waits for a leader before it starts its tasks from its local copy of
+            the state.
+        safe_mode: whether the daemon starts without its optional components.
         reserved_memory: in bytes.
-        pool_dir: None leaves the storage pool where it is, at first in `data_dir`.
-        pool_max_size: in bytes; None lets the pool's file grow until its disk is nearly full.
-        trivy: a name in PATH or a path; ``off``: this node scans no images.
-        tls: ``optional``: TLS and plain HTTP; ``required``: plain HTTP only from this machine; ``auto``: only TLS;
-            ``off``: only plain HTTP. With `tls_cert`, the port speaks only TLS.
-        first_start: names of the given settings that matter only when founding or joining a cluster.
-        is_address_automatic: whether `advertise` was detected, because neither it nor `bind` names an address.
+        pool_dir: the storage pool's directory. None leaves the pool where it is, which is initially in `data_dir`.
+        pool_max_size: in bytes. None lets the pool's file grow until its disk is nearly full.
+        trivy: the Trivy executable, as a name in PATH or a path. ``off`` disables image scans on this node.
+        tls: ``optional`` accepts TLS and plain HTTP. ``required`` accepts plain HTTP only from this machine. ``auto``
+            accepts only TLS, and ``off`` only plain HTTP. With `tls_cert`, the port accepts only TLS.
+        first_start: the names of the provided settings that matter only when bootstrapping or joining a cluster.
+        is_address_automatic: whether `advertise` was auto-detected, because neither it nor `bind` specifies an address.
     """
 
     name: str | None = None
@@ -114,17 +118,17 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
 
     @property
     def answers_plain(self) -> bool:
-        """Whether the API answers plain HTTP, at least from this machine."""
+        """Whether the API accepts plain HTTP, at least from this machine."""
         return self.tls != "auto" and self.tls_cert is None
 
     @property
     def public_scheme(self) -> str:
-        """The scheme for other machines: ``http`` while the API answers that, since it needs no CA."""
+        """The URL scheme for other machines to use. It is ``http`` if the API allows that, since that needs no CA."""
         return "http" if self.answers_plain and self.tls != "required" else "https"
 
     @property
     def own_url(self) -> str:
-        """The API's address for programs on this machine."""
+        """The API's URL for programs on this machine."""
         scheme = "http" if self.answers_plain else "https"
         host = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(self.bind) or (
             f"[{self.bind}]" if ":" in self.bind else self.bind
@@ -132,7 +136,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         return f"{scheme}://{host}:{self.api_port}"
 
     def validate(self) -> None:
-        """Raises ConfigError for settings that contradict each other."""
+        """Raise ConfigError if settings contradict each other."""
         if self.api_port == self.peer_port:
             raise ConfigError(f"api_port and peer_port are both {self.api_port}: expected two different ports")
         if self.token_key_lifetime_s < 86400:
@@ -147,7 +151,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
             )
 
     def validate_first_start(self) -> None:
-        """Raises ConfigError for settings with which a node can neither found nor join a cluster."""
+        """Raise ConfigError if the settings for bootstrapping or joining a cluster are inconsistent."""
         if self.token is not None and not self.join:
             raise ConfigError("token is set, but join is not: expected the address of a member to join")
         if self.token is not None and self.cluster_secret is not None:
@@ -169,7 +173,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
 
 
 SECRETS = ("token", "cluster_secret", "admin_password")
-"""Settings that are not logged, and that a file can hold: ``token_file`` names that of ``token``."""
+"""Settings that are never logged, and that can be read from a file, such as ``token_file`` for ``token``."""
 
 _BY_NAME = {setting.name: setting for setting in SETTINGS}
 _FILE_ALIASES = {"labels": "label", "credential_helpers": "credential_helper"}
@@ -180,13 +184,13 @@ _TASK_VARIABLES = ("HIVEMIND_PORT_", "HIVEMIND_VOLUME_", "HIVEMIND_ADDRESS", "HI
 
 
 def load(flags: Mapping[str, Any], env: Mapping[str, str], config_file: Path | None = None) -> DaemonConfig:
-    """The settings from flags, environment, file and defaults.
+    """Load the settings from flags, environment variables, the config file and the defaults.
 
     Args:
-        flags: setting name → text, or a sequence of texts for a repeatable setting.
+        flags: maps each setting name to its text, or to a sequence of texts for a repeatable setting.
 
     Raises:
-        ConfigError: a setting is wrong or unknown.
+        ConfigError: a setting is invalid or unknown.
     """
     values: dict[str, Any] = {}
     path = config_file or _find_file(env)
@@ -205,7 +209,7 @@ def load(flags: Mapping[str, Any], env: Mapping[str, str], config_file: Path | N
 
 
 def unknown_variables(env: Mapping[str, str]) -> list[str]:
-    """``HIVEMIND_…`` variables that no part of Hivemind reads or sets in tasks: most likely they are misspelt."""
+    """Return the ``HIVEMIND_…`` variables that Hivemind neither reads nor sets in tasks. They are probably typos."""
     known = {setting.env_name for setting in SETTINGS} | _CLIENT_VARIABLES
     return sorted(
         name
@@ -222,7 +226,7 @@ def _find_file(env: Mapping[str, str]) -> Path | None:
 
 
 class _Loader(yaml.SafeLoader):
-    """Leaves scalars as they are written: the label `version: 1.10` is no number, and `ssd: yes` no boolean."""
+    """A YAML loader that keeps scalars as strings, so that `version: 1.10` and `ssd: yes` work as labels."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012 - as in the base class
         first: [(tag, form) for tag, form in forms if tag.rpartition(":")[2] in ("null", "merge")]
@@ -255,11 +259,14 @@ def read_file(path: Path) -> dict[str, Any]:
 
 
 def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
-    """The entries of a mapping or list are parsed one by one, so their values may contain commas."""
+    """Parse a setting's value from the config file.
+
+    The entries of a mapping or list are parsed one by one, so their values may contain commas.
+    """
     if setting.parse_pair is None or not isinstance(value, dict | list):
         return _parse(setting, _file_text(value), origin)
     if isinstance(value, list):
-        # An item with several pairs has always been split.
+        # For backward compatibility, split an item that contains several comma-separated pairs.
         items = [part for item in map(str, value) for part in (item.split(",") if _is_joined(item) else [item])]
         entries = [item.partition("=") for item in items if item]
     else:
@@ -296,9 +303,9 @@ def _parse(setting: Setting, text: str, origin: str) -> Any:
 
 
 def _build(values: dict[str, Any]) -> DaemonConfig:
-    """`values`: setting name → parsed value."""
+    """Build and validate the config from `values`, which maps setting names to parsed values."""
     data_dir = values.setdefault("data_dir", default_data_dir())
-    # A member ignores the settings for founding and joining, so the files that they name may be gone.
+    # An existing member ignores the bootstrap and join settings, so the files that they name may be gone.
     is_member = has_identity(data_dir)
     first_start = tuple(name for name in FIRST_START if name in values)
     for secret in SECRETS:
@@ -322,7 +329,7 @@ def _build(values: dict[str, Any]) -> DaemonConfig:
 
 
 def has_identity(data_dir: Path) -> bool:
-    # Imported here: the other commands must not wait for cryptography.
+    # Imported lazily, so that other commands do not pay for importing cryptography.
     from hivemind.peer import identity
 
     return os.path.exists(data_dir / identity.FOLDER / identity.FILE)
@@ -336,13 +343,13 @@ def default_data_dir() -> Path:
 
 
 def generated_name(hostname: str) -> str:
-    """A node id for a node without one in its settings: the valid characters of the host's name, and random digits."""
+    """Generate an ID for a node without a configured name: the normalized hostname plus random hex digits."""
     base = normalize_host_name(hostname) or "node"
     return f"{base}-{secrets.token_hex(3)}"
 
 
 def redacted(config: DaemonConfig) -> dict[str, Any]:
-    """The settings for the log, without secrets."""
+    """Return the settings for logging, with secrets redacted."""
     shown = msgspec.structs.asdict(config)
     del shown["first_start"], shown["is_address_automatic"]
     return {key: "…" if key in SECRETS and value else value for key, value in shown.items()}

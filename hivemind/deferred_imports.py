@@ -1,8 +1,8 @@
-"""Imports libraries without the modules that they import for features which this program seldom or never uses.
+"""Speeds up startup by deferring modules that libraries import for features Hivemind rarely or never uses.
 
-Such modules take a quarter of the time of a short command, and several MiB of a daemon. `sys.modules` is changed only
-during a ``with`` block, before there are threads. Whoever imports a module afterwards gets the real one.
-`hivemind.client` does none of this: it runs in other people's programs.
+Such modules account for a quarter of a short command's run time, and several MiB of a daemon's memory. `sys.modules` is
+patched only inside a ``with`` block, before any threads start. Later imports get the real module. `hivemind.client`
+does none of this, because it runs in other people's programs.
 """
 
 from __future__ import annotations
@@ -18,14 +18,17 @@ from typing import Any
 
 
 class StandIn(ModuleType):
-    """Stands for a module that is not a package, and imports it at the first use of a name that is not `given`."""
+    """A lazy placeholder for a module that is not a package.
+
+    The real module is imported on the first access to an attribute that is not in `given`.
+    """
 
     def __init__(self, name: str, /, **given: object) -> None:
         super().__init__(name)
         self.__dict__.update(given)
 
     def __getattr__(self, attribute: str) -> Any:
-        if attribute == "__path__":  # Every ``from … import`` asks for it.
+        if attribute == "__path__":  # Every ``from … import`` looks this up.
             raise AttributeError(attribute)
         return getattr(self._load(), attribute)
 
@@ -36,7 +39,7 @@ class StandIn(ModuleType):
 
 
 class PackageStandIn(StandIn):
-    """Stands for a package. Only a plain ``import`` of its name does not import it."""
+    """A lazy placeholder for a package. Anything but a plain ``import`` of its name loads the real package."""
 
     def __getattr__(self, attribute: str) -> Any:
         return getattr(self._load(), attribute)
@@ -47,7 +50,10 @@ class _Unused:
 
 
 def defer_calls(name: str, *functions: str) -> StandIn:
-    """Make a stand-in whose `functions` can be imported by name, and import the module when they are called."""
+    """Return a lazy module whose `functions` can be imported by name without loading the real module.
+
+    The real module is imported when one of the functions is called.
+    """
 
     def defer(function: str) -> Callable[..., Any]:
         return lambda *args, **options: stand_in.__getattr__(function)(*args, **options)
@@ -58,9 +64,9 @@ def defer_calls(name: str, *functions: str) -> StandIn:
 
 @contextmanager
 def replace_modules(*stand_ins: StandIn, hidden: tuple[str, ...] = ()) -> Iterator[None]:
-    """Let imports in the block get `stand_ins`, and fail for the optional dependencies in `hidden`.
+    """Within the block, resolve imports to `stand_ins`, and make imports of the modules in `hidden` fail.
 
-    Modules that are imported already stay as they are.
+    Modules that are already imported are not affected.
     """
     wanted: Mapping[str, Any] = {**{each.__name__: each for each in stand_ins}, **dict.fromkeys(hidden)}
     placed = {name: module for name, module in wanted.items() if name not in sys.modules}
@@ -74,19 +80,19 @@ def replace_modules(*stand_ins: StandIn, hidden: tuple[str, ...] = ()) -> Iterat
 
 
 def clean_docstring(text: str) -> str:
-    """Return `text` without the indentation of its source and without empty lines around it, as `inspect.cleandoc`."""
+    """Dedent `text` and strip its leading and trailing blank lines, like `inspect.cleandoc`."""
     first, *others = text.expandtabs().split("\n")
     indent = min((len(line) - len(line.lstrip(" ")) for line in others if line.strip(" ")), default=0)
     return "\n".join([first.lstrip(" "), *(line[indent:] for line in others)]).strip("\n")
 
 
 def import_command_libraries() -> None:
-    """Import the libraries of all commands."""
+    """Import the libraries that every CLI command needs, deferring their unused dependencies."""
     with replace_modules(
         StandIn("inspect", cleandoc=clean_docstring),
-        # Nobody translates the messages of click, and each would look for a catalogue on the disk.
+        # click's messages are never translated, and each one would search the disk for a message catalog.
         StandIn("gettext", gettext=lambda text: text, ngettext=lambda one, many, count: one if count == 1 else many),
-        # Python 3.11 first defines all its classes in Python, and then replaces them by these.
+        # Python 3.11's datetime first defines all its classes in Python, and then replaces them with these C versions.
         StandIn("datetime", **{name: value for name, value in vars(_datetime).items() if name[0] != "_"}),
         StandIn("threading", local=_thread._local),
         StandIn("platform", **({"system": lambda: "Linux"} if sys.platform == "linux" else {})),  # for uuid
@@ -94,7 +100,7 @@ def import_command_libraries() -> None:
         StandIn("selectors"),  # for socket
         StandIn("msgspec.inspect"),
         defer_calls("msgspec._json_schema", "schema", "schema_components"),
-        # msgspec takes three names from it, which `typing` has since Python 3.11.
+        # msgspec imports three names from this module, all of which `typing` has since Python 3.11.
         hidden=("typing_extensions",),
     ):
         for name in ("click", "msgspec", "socket", "urllib.parse"):
@@ -102,16 +108,16 @@ def import_command_libraries() -> None:
 
 
 def import_daemon_libraries() -> None:
-    """Import those libraries of the daemon that would bring modules which it does not use."""
-    # Since Python 3.12, each record of the log would ask asyncio for its task.
+    """Import the daemon's libraries that have unused dependencies, deferring those dependencies."""
+    # Since Python 3.12, every log record would otherwise query asyncio for the current task.
     vars(import_module("logging"))["logAsyncioTasks"] = False
-    # structlog has methods for asyncio and greenlet, and tracebacks in colours by rich. The log uses none of them.
+    # structlog supports asyncio, greenlet, and coloured tracebacks through rich. Our logging uses none of these.
     with replace_modules(PackageStandIn("asyncio"), hidden=("greenlet", "rich")):
         import_module("structlog")
     # werkzeug's package imports its own server and test client. The API uses only its errors and its router.
     with replace_modules(defer_calls("werkzeug.serving", "run_simple"), defer_calls("werkzeug.test", "Client")):
         import_module("werkzeug")
-    # hypercorn can read the configuration of its log from a file. The daemon gives it none.
+    # hypercorn can read its logging configuration from a file, but the daemon never passes one.
     with replace_modules(defer_calls("logging.config", "dictConfig", "fileConfig")):
         import_module("hypercorn.logging")
     # The API serves HTTP/1.1 in one process. hypercorn uses multiprocessing's event only in type annotations.

@@ -1,4 +1,4 @@
-"""Runs a command's asynchronous work so that Ctrl-C ends it, whenever it comes."""
+"""Runs a CLI command's async code under trio so that Ctrl-C reliably stops it at any moment."""
 
 from __future__ import annotations
 
@@ -11,18 +11,21 @@ Arguments = TypeVarTuple("Arguments")
 
 
 def run_interruptible(work: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
-    """Call `work` under trio, and return its result. Ctrl-C raises KeyboardInterrupt, perhaps inside of a group."""
+    """Run `work` under trio and return its result.
+
+    Ctrl-C raises KeyboardInterrupt, possibly wrapped in an exception group.
+    """
     import trio
 
-    # Trio lets Ctrl-C interrupt the start of a task. Its nursery then waits for ever for a task that never runs.
-    # Holding every Ctrl-C back until a checkpoint would mend that too, but a question at the terminal has none.
+    # Trio lets Ctrl-C interrupt the spawning of a task, and the nursery then waits forever for a task that never runs.
+    # Deferring every Ctrl-C to a checkpoint would also fix that, but a terminal prompt has no checkpoint.
     trio.lowlevel.enable_ki_protection(trio.Nursery.start_soon)
     trio.lowlevel.enable_ki_protection(trio.Nursery.start)
     return trio.run(work, *arguments)
 
 
 def list_ending_signals() -> tuple[int, ...]:
-    """Return the signals other than Ctrl-C by which this system asks a program to end."""
+    """Return this platform's termination signals, other than Ctrl-C."""
     import signal
 
     if sys.platform == "win32":

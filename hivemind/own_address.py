@@ -1,4 +1,4 @@
-"""The address at which other nodes reach this machine, where the settings name none."""
+"""Detects the address to advertise to other nodes when the settings do not specify one."""
 
 from __future__ import annotations
 
@@ -14,14 +14,19 @@ log = structlog.get_logger()
 
 LOOPBACK = "127.0.0.1"
 _LATE_S = 60.0
-"""Switches with the spanning tree protocol let the first packets through after 30 s."""
+"""How long to wait for the network at boot.
+
+Switches that run the spanning tree protocol start forwarding packets only after 30 s.
+"""
 _LOOK_S = 1.0
 
 
 def own_address(bind: str) -> str:
-    """The bound address; for 0.0.0.0 and ::, this machine's address on its default route. No packet is sent.
+    """Return the address to advertise for the bind address `bind`.
 
-    Without a default route, as in closed networks, the first address of a network card.
+    A specific address is returned unchanged. For 0.0.0.0 and ::, return this machine's address on its default route,
+    without sending a packet. If there is no default route, as in air-gapped networks, return the first address of a
+    network card, or else the loopback address.
     """
     if not ipaddress.ip_address(bind).is_unspecified:
         return bind
@@ -37,16 +42,16 @@ def own_address(bind: str) -> str:
 
 
 def find_link(address: str) -> str | None:
-    """Return the interface that has `address`; None if there is none, as behind NAT."""
+    """Return the name of the network interface that has `address`, or None if none has it, as behind NAT."""
     for name, addresses in psutil.net_if_addrs().items():
         if any(each.address.partition("%")[0] == address for each in addresses):
-            # Further addresses may have a label, such as eth0:1.
+            # Secondary addresses may have a label, such as eth0:1.
             return name.partition(":")[0]
     return None
 
 
 def address_of_card(families: set[int], interfaces: Path = Path("/sys/class/net")) -> str:
-    """ "" if no card has an address."""
+    """Return the first address of a physical network card that is not link-local, or "" if there is none."""
     for name, addresses in psutil.net_if_addrs().items():
         for address in addresses:
             if address.family in families and _leads_outside(interfaces / name):
@@ -57,15 +62,18 @@ def address_of_card(families: set[int], interfaces: Path = Path("/sys/class/net"
 
 
 def _leads_outside(interface: Path) -> bool:
-    """Whether it is a network card, or a bridge, bond or VLAN above one. Those of container engines are not."""
+    """Return whether the interface is a physical network card, or a bridge, bond or VLAN on top of one.
+
+    The virtual interfaces of container engines do not count.
+    """
     return (interface / "device").exists() or any(map(_leads_outside, interface.glob("lower_*")))
 
 
 async def await_network(bind: str, before: str) -> None:
-    """Wait until the machine of a node that had the address `before` has one again, but no longer than `_LATE_S`.
+    """Wait up to `_LATE_S` for the machine to get a non-loopback address. `before` is the node's previous address.
 
-    Services may start before the network: Debian's installer writes `allow-hotplug`, for which ifupdown lets nothing
-    wait until DHCP has answered. At loopback, the other nodes would not find this one.
+    Services may start before the network is up: Debian's installer configures `allow-hotplug`, with which ifupdown does
+    not wait for DHCP. If the node advertised its loopback address, the other nodes could not reach it.
     """
     address = own_address(bind)
     if address != LOOPBACK or bind == LOOPBACK:

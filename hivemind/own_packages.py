@@ -1,8 +1,8 @@
-"""Imports this project's packages, even where other modules have the same names.
+"""Makes this project's top-level packages take precedence over other modules with the same names.
 
-A folder `api` on PYTHONPATH, or a `consensus.py` in the working directory of ``python -m hivemind``, would come first
-in Python's search. `hivemind.client` needs none of these packages and does not change the search: it runs in other
-people's programs.
+Otherwise, Python would first find a folder `api` on PYTHONPATH, or a `consensus.py` in the working directory of
+``python -m hivemind``. `hivemind.client` needs none of these packages and leaves the import system alone, because it
+runs in other people's programs.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ _FOLDER = os.path.dirname(os.path.dirname(__file__))
 
 
 class _Beside:
-    """Finds the packages of NAMES beside the package `hivemind`.
+    """A meta path finder that loads the packages in NAMES from the folder that contains `hivemind`.
 
-    `importlib.abc.MetaPathFinder`, whose subclass this could be, takes 15 ms to import.
+    It does not subclass `importlib.abc.MetaPathFinder`, because that takes 15 ms to import.
     """
 
     def find_spec(
@@ -30,5 +30,5 @@ class _Beside:
 
 
 def put_first() -> None:
-    """Changes the search of this process. Must be called before the first of the packages is imported."""
+    """Install the finder at the front of `sys.meta_path`. Call this before importing any of the packages."""
     sys.meta_path.insert(0, _Beside())

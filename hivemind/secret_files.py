@@ -1,4 +1,4 @@
-"""Reads passwords, passphrases, tokens and keys from files, however an editor has saved them."""
+"""Reads passwords, passphrases, tokens and keys from files, tolerating any encoding and line endings."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ _MAX_BYTES = 64 << 10
 
 
 class BadSecretFile(ValueError):
-    """The message names the file and what is wrong with it, but never its contents."""
+    """A secret file is unreadable or invalid. The message names the file and the problem, never the contents."""
 
 
 def read_secret_file(path: Path, *, may_be_empty: bool = False) -> str:
-    """Return the text without a byte-order mark and the white space around it. Raises BadSecretFile."""
+    """Return the file's text, without a byte-order mark or surrounding whitespace. Raises BadSecretFile."""
     text = decode_secret(_read(path), str(path)).strip()
     if not (text or may_be_empty):
         raise BadSecretFile(f"{path} is empty")
@@ -24,7 +24,7 @@ def read_secret_file(path: Path, *, may_be_empty: bool = False) -> str:
 
 
 def decode_secret(data: bytes, origin: str) -> str:
-    """Return the text of a file or of standard input, with Unix line endings. Raises BadSecretFile."""
+    """Decode the bytes of a file or of standard input to text with Unix line endings. Raises BadSecretFile."""
     try:
         return decode_file(data).replace("\r\n", "\n")
     except ValueError as error:
@@ -32,16 +32,17 @@ def decode_secret(data: bytes, origin: str) -> str:
 
 
 def read_passphrase(path: Path) -> bytes:
-    """Return the passphrase for a new archive. The file may also have random bytes. Raises BadSecretFile."""
+    """Read the passphrase for a new encrypted archive. The file may be binary. Raises BadSecretFile."""
     if not (passphrase := list_passphrases(path)[0]):
         raise BadSecretFile(f"{path} is empty")
     return passphrase
 
 
 def list_passphrases(path: Path) -> list[bytes]:
-    """Return the passphrases to try on an existing archive, today's first. Raises BadSecretFile.
+    """Return the interpretations of a passphrase file to try on an existing archive, the current format first.
 
-    Releases up to 0.6.0 used the file's bytes, even if there were none. The API takes passphrases without stripping.
+    Releases up to 0.6.0 used the file's raw bytes, even if it was empty, and the API accepts passphrases without
+    stripping them. Raises BadSecretFile.
     """
     data, forms = _read(path, limit=None), []
     with suppress(BadSecretFile):

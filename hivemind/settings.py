@@ -1,4 +1,4 @@
-"""The table of the daemon's settings: the name, parser, valid values and help text of each."""
+"""Defines the daemon's settings: the name, parser, valid values and help text of each."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ LABEL_KEY = re.compile(r"[A-Za-z0-9]([A-Za-z0-9./_-]{0,61}[A-Za-z0-9])?")
 HELPER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 DEFAULT_PEER_PORT = 7946
 MIN_SECRET_LENGTH = 32
-"""Of the cluster secret. Random letters and digits of this length cannot be guessed."""
+"""The minimum length of the cluster secret. This many random letters and digits cannot be guessed."""
 
 
 class RateLimits(Struct, frozen=True):
-    """Requests that an address and a user may make before they are answered with 429."""
+    """The API rate limits per client address and per user. Requests over a limit get status 429."""
 
     per_address_per_minute: int = 100
     per_user_per_hour: int = 1000
@@ -76,7 +76,7 @@ def _reserve(parse: Callable[[str], int]) -> Callable[[str], int | str]:
 
 
 def _size(value: str) -> int:
-    """A number without a unit is most likely meant as megabytes."""
+    """Parse a memory size of at least 1 MiB. A smaller value is probably megabytes with the unit left out."""
     if (size := memory_bytes(value)) < 1 << 20:
         raise ValueError
     return size
@@ -108,7 +108,7 @@ def _one_of(*choices: str) -> Callable[[str], str]:
 
 
 def _seed(value: str) -> tuple[str, int]:
-    """HOST, HOST:PORT, [IPV6]:PORT or an IPv6 address alone."""
+    """Parse a seed node's address: HOST, HOST:PORT, [IPV6]:PORT or a bare IPv6 address."""
     host, colon, port = value.rpartition(":")
     if not colon or "]" in port or (":" in host and "]" not in host):
         host, port = value, str(DEFAULT_PEER_PORT)
@@ -178,7 +178,7 @@ def _origins(value: str) -> frozenset[str]:
 
 
 def _origin(value: str) -> str:
-    """The origin as browsers send it: without a path, and without the scheme's default port."""
+    """Normalize an origin to the form that browsers send: no path, and no default port."""
     match = re.fullmatch(r"(https?)://([^/?#@\s]+?)(:\d+)?/?", value)
     if match is None:
         raise ValueError
@@ -196,9 +196,10 @@ def _docker_host(value: str) -> str:
 
 
 class Setting(Struct, frozen=True):
-    """One row. The values of a `repeatable` setting are joined by commas before they are parsed.
+    """The definition of one daemon setting.
 
-    The flag of a `switch` needs no value. `parse_pair` parses one entry of a setting that is a mapping.
+    The values of a `repeatable` setting are joined with commas before they are parsed. The flag of a `switch` takes no
+    value. For a setting that is a mapping, `parse_pair` parses one entry.
     """
 
     name: str
@@ -220,7 +221,7 @@ class Setting(Struct, frozen=True):
 
     @property
     def field(self) -> str:
-        """The name of the field in DaemonConfig, where times end in their unit."""
+        """The name of the corresponding DaemonConfig field. Durations have the suffix `_s` there."""
         return self.name + "_s" if self.parse is _seconds else _FIELDS.get(self.name, self.name)
 
 
@@ -386,4 +387,7 @@ FIRST_START = (
     *("admin_password", "admin_password_file"),
     *("overlay_encryption", "overlay_range", "service_range"),
 )
-"""Settings for founding or joining. They may stay in the configuration of a member, which uses only `join`."""
+"""The settings for bootstrapping or joining a cluster.
+
+They may remain in the configuration of an existing member, which ignores all of them except `join`.
+"""

@@ -1,4 +1,4 @@
-"""Sends a message to an SMTP server."""
+"""Sends alert emails through an SMTP server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _LOGGED_IN, _GO_ON = 235, 334
 
 
 class TokenLogin(Struct, frozen=True):
-    """A mailbox, and an access token of OAuth 2 for it."""
+    """XOAUTH2 credentials: a mailbox and its OAuth 2 access token."""
 
     user: str
     token: str
@@ -27,11 +27,10 @@ class TokenLogin(Struct, frozen=True):
 def submit(
     message: EmailMessage, target: EmailTarget, addresses: Sequence[str], login: bytes | TokenLogin | None
 ) -> str:
-    """Send `message` to the first of `addresses` that answers. Its certificate must be valid for the target's host.
+    """Send `message` through the first of `addresses` that accepts a connection.
 
-    Returns which recipients were refused; "" if none was.
-
-    Blocks. Raises OSError, smtplib.SMTPException.
+    The server's certificate must be valid for the target's host. Returns a description of the refused recipients, or ""
+    if there are none. This call blocks. Raises OSError or smtplib.SMTPException.
     """
     server: smtplib.SMTP
     if target.tls == "tls":
@@ -52,14 +51,17 @@ def submit(
             refused = server.send_message(message)
         except smtplib.SMTPRecipientsRefused as error:
             raise smtplib.SMTPException(_refusals(error.recipients)) from error
-        # The server has the message. An error from here on would only have it sent again.
+        # The server has accepted the message. Raising an error from here on would only cause a duplicate.
         with suppress(OSError):
             server.quit()
         return _refusals(refused)
 
 
 def _log_in_with_token(server: smtplib.SMTP, login: TokenLogin) -> None:
-    """Log in by XOAUTH2. The token has a line of its own, because it is longer than a command may be (RFC 4954)."""
+    """Authenticate with XOAUTH2.
+
+    The token is sent on its own line, because it exceeds the maximum length of a command (RFC 4954).
+    """
     server.ehlo_or_helo_if_needed()
     if "XOAUTH2" not in server.esmtp_features.get("auth", "").upper().split():
         raise smtplib.SMTPException("the server does not offer AUTH XOAUTH2, which `oauth2` needs")
@@ -68,14 +70,17 @@ def _log_in_with_token(server: smtplib.SMTP, login: TokenLogin) -> None:
         text = f"user={login.user}\x01auth=Bearer {login.token}\x01\x01"
         code, answer = server.docmd(base64.b64encode(text.encode()).decode())
     if code == _GO_ON:
-        # The server has sent the details of a refusal, and gives its status after an empty line.
+        # The server has sent the details of an error, and sends its status code after an empty response.
         code, answer = server.docmd("")
     if code != _LOGGED_IN:
         raise smtplib.SMTPAuthenticationError(code, answer)
 
 
 def _log_in(server: smtplib.SMTP, login: bytes) -> None:
-    """Log in with `login`, which is ``user:password``. smtplib sends only ASCII, although SASL allows UTF-8."""
+    """Authenticate with `login`, which has the form ``user:password``.
+
+    Non-ASCII credentials are sent manually, because smtplib supports only ASCII although SASL allows UTF-8.
+    """
     user, _, password = login.partition(b":")
     if login.isascii():
         server.login(user.decode(), password.decode())

@@ -1,4 +1,4 @@
-"""The contents of messages to receivers of alerts. Pure."""
+"""Formats alert notifications for each kind of receiver, such as Slack, email or Alertmanager."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hivemind.watching.diagnosis import describe_alert
 SLACK_LINES = 20
 LINE_LENGTH = 500
 LIFETIME_S = 300.0
-"""Alertmanager takes an alert as ended if it is not repeated for so long."""
+"""Alertmanager considers an alert resolved if it is not repeated within this time."""
 _DISCORD_LIMIT, _TELEGRAM_LIMIT, _NTFY_LIMIT = 2000, 4096, 4000
 _NTFY_PRIORITIES = {Severity.CRITICAL: 5, Severity.WARNING: 4, Severity.INFO: 3}
 _MARKDOWN = re.compile(r"[\\*_~`|\[\]<>]")
@@ -26,7 +26,7 @@ _NO_TIME = "0001-01-01T00:00:00Z"
 
 
 def title(notice: Notice) -> str:
-    """A line such as ``2 new alerts, 1 resolved``; for a single alert its title."""
+    """Return a summary line such as ``2 new alerts, 1 resolved``, or the alert's title if there is only one."""
     alerts = [*notice.begun, *notice.ended]
     if len(alerts) == 1:
         word = alerts[0].severity.value if notice.begun else "resolved"
@@ -36,7 +36,7 @@ def title(notice: Notice) -> str:
 
 
 def slack(notice: Notice) -> dict[str, Any]:
-    """The body for an incoming webhook."""
+    """Return the request body for a Slack incoming webhook."""
     lines = [f"*{word}* {_escaped(_describe(alert))}" for word, alert in _entries(notice)]
     left_out = len(lines) - SLACK_LINES
     if left_out > 0:
@@ -45,20 +45,23 @@ def slack(notice: Notice) -> dict[str, Any]:
 
 
 def discord(notice: Notice) -> dict[str, Any]:
-    """The body for a webhook. An app's output in a message must neither format it nor call anybody."""
+    """Return the request body for a Discord webhook.
+
+    Markdown is escaped and mentions are disabled, because a message may contain an app's output.
+    """
     lines = [f"**{word}** " + _MARKDOWN.sub(r"\\\g<0>", _describe(alert)) for word, alert in _entries(notice)]
     return {"content": _join_within(lines, _DISCORD_LIMIT), "allowed_mentions": {"parse": []}}
 
 
 def telegram(notice: Notice, target: TelegramTarget) -> dict[str, Any]:
-    """The body for the method sendMessage. Without `parse_mode`, the text is plain."""
+    """Return the request body for Telegram's sendMessage method. It omits `parse_mode`, so the text is plain."""
     lines = [f"{word} {_describe(alert)}" for word, alert in _entries(notice)]
     text = _join_within(lines, _TELEGRAM_LIMIT)
     return {"chat_id": target.chat_id, "text": text, "link_preview_options": {"is_disabled": True}}
 
 
 def ntfy(notice: Notice, target: NtfyTarget) -> dict[str, Any]:
-    """The body for the root URL of a server."""
+    """Return the request body for publishing to an ntfy server's root URL."""
     lines = [f"{word} {_describe(alert)}" for word, alert in _entries(notice)]
     priority = max(
         (_NTFY_PRIORITIES[alert.severity] for alert in notice.begun), default=_NTFY_PRIORITIES[Severity.INFO]
@@ -68,7 +71,10 @@ def ntfy(notice: Notice, target: NtfyTarget) -> dict[str, Any]:
 
 
 def _join_within(lines: Sequence[str], limit_bytes: int) -> str:
-    """Join as many lines as fit, and count the others. Bytes are the strictest of the services' units."""
+    """Join as many lines as fit into `limit_bytes`, and append a count of the omitted lines.
+
+    The services measure their limits in different units, of which bytes are the strictest.
+    """
     for count in range(min(len(lines), SLACK_LINES), 0, -1):
         more = [f"and {len(lines) - count} more: hivemind alert ls"] if lines[count:] else []
         if len((text := "\n".join([*lines[:count], *more])).encode()) <= limit_bytes:
@@ -105,7 +111,7 @@ def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
 
 
 def webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
-    """The body in the format of Alertmanager's webhooks, version 4."""
+    """Return the request body for a generic webhook, in Alertmanager's webhook format, version 4."""
     alerts = [
         *(_webhook_alert(alert, "firing", _NO_TIME) for alert in notice.begun),
         *(_webhook_alert(alert, "resolved", format_utc(now_s)) for alert in notice.ended),
@@ -125,7 +131,7 @@ def webhook(notice: Notice, receiver: str, now_s: float) -> dict[str, Any]:
 
 
 def alertmanager(notice: Notice, now_s: float) -> list[dict[str, Any]]:
-    """The body for ``POST /api/v2/alerts``."""
+    """Return the request body for Alertmanager's ``POST /api/v2/alerts``."""
     end = format_utc(now_s + LIFETIME_S)
     return [
         *(_alert(alert, end) for alert in (*notice.begun, *notice.lasting)),
@@ -163,14 +169,17 @@ def _entries(notice: Notice) -> Iterator[tuple[str, Alert]]:
 
 
 def _line(text: str) -> str:
-    """`text` as one line that is not too long."""
+    """Collapse `text` to a single line, truncated to `LINE_LENGTH`."""
     text = " ".join(text.split())
     return text if len(text) <= LINE_LENGTH else f"{text[: LINE_LENGTH - 1]}…"
 
 
 def _encode_header(text: str) -> str:
-    """`text` for a header of a mail. EmailMessage would decode words such as ``=?utf-8?q?=0A?=`` (RFC 2047), and then
-    write the line breaks in them as they are."""
+    """Sanitize `text` for use in an email header.
+
+    EmailMessage would decode encoded words such as ``=?utf-8?q?=0A?=`` (RFC 2047), and write the resulting line breaks
+    unescaped.
+    """
     return "".join(char if char.isprintable() else " " for char in text).replace("=?", "= ?")
 
 

@@ -1,4 +1,4 @@
-"""Which alerts a receiver has yet to get. Pure."""
+"""Computes which new and resolved alerts a receiver has not been notified of yet."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace
 
 MOST_ALERTS = 200
-"""In one message. The next one has the others."""
+"""The maximum number of new alerts, and of resolved alerts, per message. The rest go into the next message."""
 
 
 class Notice(Struct, frozen=True):
-    """One message to a receiver of alerts.
+    """The contents of one notification to an alert receiver.
 
     Attributes:
-        begun: alerts that the receiver has not got.
-        ended: alerts that it has got, and that have ended since.
-        lasting: alerts that it has got, and that have neither ended nor been silenced.
+        begun: new alerts, which the receiver has not been sent.
+        ended: alerts that the receiver was sent, and that have since been resolved.
+        lasting: alerts that the receiver was sent, and that are still firing and not silenced.
     """
 
     begun: list[Alert]
@@ -36,10 +36,14 @@ class Notice(Struct, frozen=True):
 
 
 def notice_for(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
-    """An alert that ends before it is sent is never sent, and neither is its end."""
+    """Return the notification that is due for `receiver`.
+
+    An alert that is resolved before it is sent is never sent, and neither is its resolution.
+    """
     sent = {row.alert.id: row.alert for row in state.sent_alerts.values() if row.receiver == receiver.name}
     if explain_stop(state, "alert-receiver", receiver.name, now_s):
-        # Its readers must learn that no news is no longer good news.
+        # The receiver is stopped. Send one last alert about that, so that its readers do not mistake silence for
+        # health.
         last = state.alerts.get(AlertKind.OWNER_LOST.id_of(name_subject("alert-receiver", receiver.name)))
         return Notice(begun=[] if last is None or last.id in sent else [last], ended=[], lasting=[])
     alerts = _in_order(state.alerts.values())
@@ -52,7 +56,7 @@ def notice_for(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
 
 
 def should_receive(state: State, receiver: AlertReceiver, alert: Alert, now_s: float) -> bool:
-    """Return whether the receiver gets an alert that is not in the state."""
+    """Return whether the receiver should be sent an alert that is not stored in the replicated state."""
     is_silenced = any(one.hides(alert, now_s) for one in state.silences.values())
     is_stopped = explain_stop(state, "alert-receiver", receiver.name, now_s)
     return not (is_silenced or is_stopped) and _concerns(state, receiver, alert)
@@ -63,7 +67,7 @@ def _in_order(alerts: Iterable[Alert]) -> list[Alert]:
 
 
 def next_end_of_silence_s(state: State, now_s: float) -> float:
-    """When the next silence ends, as Unix time; infinity if there is none."""
+    """Return the Unix time at which the next silence expires, or infinity if there is none."""
     ends = (parse_deadline(silence.until) for silence in state.silences.values())
     return min((end_s for end_s in ends if end_s > now_s), default=float("inf"))
 

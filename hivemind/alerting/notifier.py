@@ -1,4 +1,4 @@
-"""Sends the alerts of the cluster while this node leads."""
+"""Sends the cluster's alerts to their receivers while this node is the Raft leader."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ _BEAT_AGAIN_S = 10.0
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """The intervals at which alerts are sent.
+    """The timing of alert notifications.
 
     Attributes:
-        gather_s: how long alerts are gathered before they are sent as one message.
-        pause_s: the least time between two messages to a receiver, for alerts that come and go.
-        retry_s, last_retry_s: the first and the longest pause after a failure.
-        repeat_s: how often Alertmanager gets the alerts that last. It forgets them after 5 minutes.
+        gather_s: how long alerts are batched before they are sent as one message.
+        pause_s: the minimum time between two messages to a receiver, which dampens flapping alerts.
+        retry_s, last_retry_s: the initial and the maximum backoff after a failure.
+        repeat_s: how often firing alerts are resent to Alertmanager, which expires them after 5 minutes.
     """
 
     gather_s: float = 10.0
@@ -53,11 +53,14 @@ class Pace(Struct, frozen=True, kw_only=True):
 
 
 FAST = Pace(gather_s=0.5, pause_s=0.5, retry_s=0.2)
-"""For clusters on one machine."""
+"""Short intervals, for clusters that run on a single machine."""
 
 
 class AlertNotifier:
-    """`now_s`: Unix time. `describe_crash_loop` returns "" unless this daemon keeps crashing."""
+    """Sends alert notifications from the leader, and records in the Raft log which alerts were sent.
+
+    `now_s` returns Unix time. `describe_crash_loop` returns "" unless this daemon keeps crashing.
+    """
 
     def __init__(
         self,
@@ -95,11 +98,11 @@ class AlertNotifier:
         )
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Send notifications whenever this node is the leader, until cancelled."""
         await while_leading(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
-        """Serves each receiver in a task of its own, so that none waits for another."""
+        """Run a separate task for each receiver, so that a slow receiver does not delay the others."""
         self._leads = True
         try:
             async with trio.open_nursery() as nursery:
@@ -148,10 +151,14 @@ class AlertNotifier:
                 await trio.sleep(self._pace.pause_s)
 
     async def _beat(self, receiver: AlertReceiver, interval_s: float) -> NoReturn:
-        """Tell a monitor outside that the cluster lives. A leader without a majority steps down, and falls silent."""
+        """Send periodic heartbeats to an external monitor, as a dead man's switch.
+
+        A leader without a majority steps down, which stops the heartbeats.
+        """
         while True:
             problem = explain_stop(self._fsm.state, "alert-receiver", receiver.name, self._now_s())
-            # Each of its starts would send one, and it may not live long enough to send its alert.
+            # A crash-looping daemon would send a heartbeat at every start, but might crash before sending the alert
+            # about its crashes.
             if not problem and (loop := self._describe_crash_loop()):
                 problem = f"no heartbeat is sent, because the leader's daemon {loop}"
             try:
@@ -164,11 +171,11 @@ class AlertNotifier:
                 self._problems.pop(receiver.name, None)
                 end_problem("alerts_not_sent", subject=receiver.name)
                 self._sent += 1
-            # One lost request must not pass for the death of the cluster.
+            # Retry soon, so that the monitor does not mistake one lost request for a dead cluster.
             await trio.sleep(min(interval_s, _BEAT_AGAIN_S) if problem else interval_s)
 
     async def _due(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
-        """What to send, as soon as there is something."""
+        """Wait until a notification is due for the receiver, and return it."""
         fsm = self._fsm
         repeats = receiver.alertmanager is not None
         while True:
@@ -186,12 +193,12 @@ class AlertNotifier:
                     return notice
                 wait_s = min(wait_s, repeat_at - trio.current_time())
             else:
-                self._problems.pop(receiver.name, None)  # What the receiver did not take, has ended.
+                self._problems.pop(receiver.name, None)  # The alerts that could not be delivered are no longer due.
             with trio.move_on_after(wait_s):
                 await fsm.wait_for_change(alerts=state.alerts, silences=state.silences)
 
     async def _record(self, receiver: AlertReceiver, notice: Notice) -> None:
-        """Only repeats the record, never the message."""
+        """Record in the Raft log that `notice` was sent. Failures retry only this write, never the message."""
         command = RecordSentAlerts(
             receiver=receiver.name, begun=notice.begun, ended=[alert.id for alert in notice.ended]
         )

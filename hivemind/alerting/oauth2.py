@@ -1,4 +1,4 @@
-"""Gets the access token for a mail server, by the client credentials grant of OAuth 2 (RFC 6749, section 4.4)."""
+"""Gets a mail server's access token with the OAuth 2 client credentials grant (RFC 6749, section 4.4)."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ class _TokenAnswer(Struct, frozen=True):
 
 
 async def fetch_token(http: httpx2.AsyncClient, client: OAuth2Client, client_secret: bytes) -> str:
-    """Return a new access token. Raises TargetAway, whose text has neither the secret nor a token.
+    """Return a new access token. Raises TargetAway, whose message contains neither the secret nor a token.
 
-    `http` must not follow redirects, which would take the secret along.
+    `http` must not follow redirects, which would forward the client secret.
     """
     form = {
         "grant_type": "client_credentials",

@@ -1,6 +1,7 @@
-"""Sends the alert about a lost quorum, and its end, from a surviving node.
+"""Sends the alert about a lost Raft quorum, and its resolution, from a surviving node.
 
-Nothing can be recorded without a leader. So a daemon that restarts during the loss sends the alert again.
+Without a leader, nothing can record that the alert was sent. So a daemon that restarts during the outage sends it
+again.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ log = structlog.get_logger()
 
 
 class Quorum(Protocol):
-    """See `hivemind.cluster.quorum_watch.QuorumWatch`."""
+    """The source of the lost-quorum alert. See `hivemind.cluster.quorum_watch.QuorumWatch`."""
 
     def get_alert(self) -> Alert | None: ...
 
@@ -37,7 +38,7 @@ class Quorum(Protocol):
 
 
 class QuorumNotifier:
-    """`now_s` returns Unix time."""
+    """Notifies alert receivers when the quorum is lost and when it is restored. `now_s` returns Unix time."""
 
     def __init__(
         self, fsm: StateMachine, quorum: Quorum, senders: Senders, *, now_s: Callable[[], float], pace: Pace
@@ -49,7 +50,7 @@ class QuorumNotifier:
         self._pace = pace
 
     async def run(self) -> None:
-        """Serve each receiver in a task of its own, until cancelled."""
+        """Run a separate task for each receiver, until cancelled."""
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:

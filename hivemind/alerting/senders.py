@@ -1,4 +1,4 @@
-"""Sends a message to a receiver of alerts."""
+"""Delivers alert notifications to each kind of receiver: email, chat services, webhooks and Alertmanager."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ from runtime.user_urls import UserUrls
 
 TIMEOUT_S = 15.0
 _NO_PASSWORDS = re.compile("basic authentication is (disabled|not supported)", re.IGNORECASE)
-"""The answers of Microsoft 365 to a password."""
+"""Matches the errors with which Microsoft 365 rejects password authentication."""
 _BOT_TOKEN = re.compile(rb"[0-9]+:[\w-]+")
 _JSON = {"Content-Type": "application/json"}
 
 
 class Senders:
-    """Sends notices to each kind of receiver.
+    """Sends a notification to an alert receiver of any kind.
 
     Args:
-        urls: decides which addresses may be reached.
-        secret: returns the content of the secret of a name. Raises LookupError.
-        now_s: Unix time.
+        urls: restricts which network addresses may be contacted.
+        secret: returns the value of the named secret. Raises LookupError.
+        now_s: returns Unix time.
     """
 
     def __init__(self, urls: UserUrls, *, secret: Callable[[str], bytes], now_s: Callable[[], float]) -> None:
@@ -45,7 +45,7 @@ class Senders:
         self._now_s = now_s
 
     async def test(self, receiver: AlertReceiver) -> str:
-        """Send a test message. Returns why the receiver did not take it; "" if it did."""
+        """Send a test message. Return the error if delivery fails, or "" on success."""
         alert = Alert(
             id="test",
             severity=Severity.INFO,
@@ -53,7 +53,7 @@ class Senders:
             message="This is a test message from Hivemind.",
             created_at_s=self._now_s(),
         )
-        # Alertmanager would keep it for some minutes, unless it ends at once.
+        # Send the alert as already resolved, or Alertmanager would keep it firing for several minutes.
         notice = Notice([], [alert], []) if receiver.alertmanager is not None else Notice([alert], [], [])
         try:
             return await self.send(receiver, notice)
@@ -61,9 +61,9 @@ class Senders:
             return str(error)
 
     async def send(self, receiver: AlertReceiver, notice: Notice) -> str:
-        """Returns who of several people did not get the message; "" if all did.
+        """Send `notice` to `receiver`. Return a description of any refused email recipients, or "" if there are none.
 
-        Raises TargetAway, TargetRefuses. Their texts have no secrets.
+        Raises TargetAway or TargetRefuses, whose messages contain no secrets.
         """
         try:
             secret = self._secret(receiver.secret).strip() if receiver.secret else None
@@ -98,7 +98,7 @@ class Senders:
         return ""
 
     async def _post(self, name: str, url: str, body: Any, login: bytes | None = None) -> None:
-        """`name`: the receiver in errors, because the URL may be a secret."""
+        """POST `body` as JSON to `url`. Errors identify the receiver by `name`, because the URL may be secret."""
         headers: Mapping[str, str] = _JSON if login is None else {**_JSON, "Authorization": authorization(login)}
         async with self._urls.client(timeout_s=TIMEOUT_S) as client:
             request = client.post(url, content=msgspec.json.encode(body), headers=dict(headers))
@@ -112,7 +112,7 @@ class Senders:
             raise TargetAway("`from` or `to` has an address that cannot be written in a message") from error
         login: bytes | mail.TokenLogin | None = secret
         if target.oauth2 is not None:
-            # Messages are rare, so a stored token would seldom be valid still.
+            # Fetch a new token every time. Messages are rare, so a cached token would usually have expired.
             async with self._urls.client(timeout_s=TIMEOUT_S) as client:
                 token = await oauth2.fetch_token(client, target.oauth2, secret or b"")
             login = mail.TokenLogin(target.oauth2.user or target.sender, token)

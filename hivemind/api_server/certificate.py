@@ -1,4 +1,4 @@
-"""A certificate for this node's API, signed by the cluster's CA."""
+"""Issues and checks the TLS certificate of this node's API, which the cluster's CA signs."""
 
 from __future__ import annotations
 
@@ -26,25 +26,28 @@ _HOST_NAME = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
 class CertificateFiles(Struct, frozen=True):
-    """PEM: the certificate with its chain, and its key."""
+    """The paths of two PEM files: the certificate with its chain, and its private key."""
 
     certificate: Path
     key: Path
 
 
 def names_of(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
-    """The names in this node's certificate: its id, its host's name, localhost, its addresses, and `API_NAME`."""
+    """Return the subject alternative names for this node's certificate.
+
+    These are its node ID, its hostname, localhost, its IP addresses and `API_NAME`.
+    """
     parsed = (ipaddress.ip_address(address.partition("%")[0]) for address in addresses)
     known = [str(address) for address in parsed if not address.is_unspecified]
-    # The kernel accepts host names that no certificate can have.
+    # The kernel accepts hostnames that are not valid in a certificate.
     hosts = [name for name in (socket.gethostname(),) if _HOST_NAME.fullmatch(name)]
     return tuple(dict.fromkeys([node_id, *hosts, "localhost", *known, "127.0.0.1", "::1", API_NAME]))
 
 
 def still_good(files: CertificateFiles, chain_pem: str | None, names: Iterable[str], *, now: datetime) -> bool:
-    """Whether the files have a certificate for these names, with its key, that need not be renewed yet.
+    """Return whether the files hold a matching key and a certificate for `names` that is not due for renewal.
 
-    `chain_pem` is what must follow it; None for any chain.
+    `chain_pem` is the chain that must follow the certificate, or None to accept any chain.
     """
     try:
         certificate, *issuers = x509.load_pem_x509_certificates(files.certificate.read_bytes())
@@ -65,9 +68,10 @@ def still_good(files: CertificateFiles, chain_pem: str | None, names: Iterable[s
 def write(
     files: CertificateFiles, ca: ClusterCA, names: tuple[str, ...], *, now: datetime, chain_pem: str = ""
 ) -> None:
-    """Write a certificate for `names`, atomically. An existing key stays, because install commands pin it.
+    """Issue a certificate for `names` and write it atomically.
 
-    `chain_pem` follows it; by default the CA.
+    An existing key is reused, because install commands pin it. `chain_pem` is appended to the certificate, and defaults
+    to the CA's certificate.
     """
     key = _read_key(files.key)
     if key is None:
@@ -83,9 +87,9 @@ def write(
 
 
 def public_key_pin(certificate_file: Path) -> str:
-    """The hash of the key in the file's first certificate, as curl's ``--pinnedpubkey`` takes it.
+    """Return the hash of the public key in the file's first certificate, in curl's ``--pinnedpubkey`` format.
 
-    Raises OSError, ValueError.
+    Raises OSError or ValueError.
     """
     key = x509.load_pem_x509_certificate(certificate_file.read_bytes()).public_key()
     der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
@@ -93,7 +97,7 @@ def public_key_pin(certificate_file: Path) -> str:
 
 
 def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
-    """None if the file is missing or damaged."""
+    """Read the private key, or return None if the file is missing or corrupt."""
     try:
         key = serialization.load_pem_private_key(path.read_bytes(), password=None)
     except (OSError, ValueError, TypeError):
@@ -102,6 +106,10 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
 
 
 def utc_now() -> datetime:
-    """Return cluster time, or the machine's time if that is earlier and one certificate can be valid for both."""
+    """Return the current time for issuing and checking certificates.
+
+    This is cluster time, unless the machine's clock is behind it by so little that one certificate can be valid for
+    both. In that case it is the machine's time.
+    """
     behind_s = -clock.CLOCK.error_s
     return datetime.fromtimestamp(clock.now_s() - (behind_s if 0 < behind_s < RENEW_BEFORE.total_seconds() else 0), UTC)

@@ -1,4 +1,7 @@
-"""Compares two digests of a repository by the IDs of their images, which are the digests of the configurations."""
+"""Checks whether two digests in a repository resolve to the same image.
+
+Images are compared by their IDs, which are the digests of their configurations.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +29,9 @@ _Read = Callable[[str], Awaitable[Manifest]]
 
 
 class ImageComparer:
-    """Implements `api.deps.CompareImages`.
+    """Compares two digests of an image for the given architectures. Implements `api.deps.CompareImages`.
 
-    `read_held` returns a manifest that the cluster itself holds, by namespace and digest, or None.
+    `read_held` returns a manifest from the cluster's own registry by namespace and digest, or None.
     """
 
     def __init__(
@@ -37,10 +40,11 @@ class ImageComparer:
         self._engine = engine
         self._logins = logins
         self._read_held = read_held
-        # Docker Hub counts each read as a pull. The key has the namespace, whose login gave access.
+        # Cached, because Docker Hub counts each read as a pull. The key includes the namespace whose credentials gave
+        # access.
         self._cache: dict[tuple[str, str], Manifest] = {}
         self._turns = WeakValueDictionary[str, trio.Lock]()
-        """By repository, so that the services of a stack that share a tag read its manifests once."""
+        """One lock per repository, so that a stack's services that share a tag fetch its manifests only once."""
 
     async def __call__(self, image: str, namespace: str, old: str, new: str, architectures: Collection[str]) -> bool:
         try:
@@ -57,7 +61,7 @@ class ImageComparer:
 
     @asynccontextmanager
     async def _open(self, image: str, namespace: str) -> AsyncIterator[_Read]:
-        """Yield a function that returns the manifest of a digest. It connects to the registry only if it must."""
+        """Yield a function that returns the manifest for a digest. It connects to the registry only when necessary."""
         host, _, path = repository(image).partition("/")
         client: RegistryClient | None = None
 
@@ -86,14 +90,18 @@ async def _are_identical(read: _Read, old: str, new: str, architecture: str) -> 
     before, after = [_select_images(await read(digest), digest, architecture) for digest in (old, new)]
     if before == after:
         return bool(before)
-    # Manifests also differ by their annotations, and by the compression of their layers.
+    # Different manifests may still be the same image, with other annotations or layer compression. Compare the image
+    # IDs.
     ids = [[(await read(digest)).config for digest in digests] for digests in (before, after)]
     old_ids, new_ids = ({config and config.digest for config in configs} for configs in ids)
     return old_ids == new_ids and None not in old_ids
 
 
 def _select_images(manifest: Manifest, digest: str, architecture: str) -> set[str]:
-    """Return the manifests that a machine may run: all variants of its architecture, or else those of any other."""
+    """Return the digests of the image manifests that a machine with this architecture may run.
+
+    These are all variants for its architecture or, if there are none, all the Linux images.
+    """
     if not manifest.manifests:
         return {digest}
     # Attestations have the operating system "unknown".

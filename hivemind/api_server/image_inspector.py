@@ -1,4 +1,4 @@
-"""The volumes and ports that an image declares, from this node's engine or else from the image's registry."""
+"""Reads the volumes and ports that an image declares, from this node's engine or else from the registry."""
 
 from __future__ import annotations
 
@@ -25,8 +25,11 @@ _MOST_CACHED = 256
 
 
 class ImageInspector:
-    """Implements `api.deps.InspectImage`. `name_on_engine` is that of `ImagePulls`, and `held` has the images
-    of the cluster itself."""
+    """Looks up the configuration of an image. Implements `api.deps.InspectImage`.
+
+    `name_on_engine` is the `ImagePulls` method of that name. `held` gives access to the images in the cluster's own
+    registry.
+    """
 
     def __init__(
         self,
@@ -39,7 +42,8 @@ class ImageInspector:
         self._engine = engine
         self._logins = logins
         self._name_on_engine = name_on_engine
-        # Docker Hub counts each read as a pull. The key has the namespace, whose login gave access.
+        # Cached, because Docker Hub counts each read as a pull. The key includes the namespace whose credentials gave
+        # access.
         self._cache: dict[tuple[str, str], ImageFacts] = {}
 
     async def __call__(self, image: str, namespace: str) -> ImageFacts | None:

@@ -1,4 +1,7 @@
-"""The image that a name means now: one that the cluster holds, or else what the engine learns from the registry."""
+"""Resolves an image name to its current digest.
+
+Images in the cluster's own registry take precedence. For other images, the container engine queries their registry.
+"""
 
 from __future__ import annotations
 
@@ -19,22 +22,25 @@ from runtime.tasks.image_pulls import ImagePulls
 log = structlog.get_logger()
 
 ANSWER_TIMEOUT_S = 5.0
-"""How long a deploy waits for the registry. A distant one answers in 1 to 2 s, including its token server."""
+"""How long a deploy waits for the registry. A distant registry responds in 1 to 2 s, including its token server."""
 INSPECT_TIMEOUT_S = 1.0
-"""How long a deploy waits for this node's engine to describe an image. That takes a few milliseconds."""
+"""How long a deploy waits for this node's engine to inspect an image. That normally takes a few milliseconds."""
 SILENCE_S = 30.0
-"""After a registry did not answer in time, deploys do not wait for it again for this long."""
+"""How long deploys skip a registry after a request to it has timed out."""
 
 
 async def image_volumes(engine: Engine, pulls: ImagePulls, image: str, namespace: str) -> Sequence[str] | None:
-    """Implements `api.deps.ImageVolumes`. The result only serves a warning, so a slow engine is not waited for."""
+    """Return an image's `VOLUME` paths if this node's engine has the image. Implements `api.deps.ImageVolumes`.
+
+    The result is only used for a warning, so a slow engine yields None.
+    """
     with trio.move_on_after(INSPECT_TIMEOUT_S), suppress(EngineError):
         return (await engine.ensure_image(pulls.name_on_engine(image, namespace), policy="never")).volumes
     return None
 
 
 class ImageResolver:
-    """Implements `api.deps.ResolveImage`."""
+    """Resolves an image name to a digest. Implements `api.deps.ResolveImage`."""
 
     def __init__(
         self, engine: Engine, logins: RegistryLogins, state: Callable[[], State], *, now_s: Callable[[], float]

@@ -1,6 +1,6 @@
-"""What new machines get from this node: the install script, and the program that the node runs.
+"""Serves new machines the install script, and an archive of the Hivemind installation that this node runs.
 
-Both are for everybody who reaches the API, since Hivemind's source is open and neither has a secret of the cluster.
+Both are available without authentication, because Hivemind is open source and neither contains a cluster secret.
 """
 
 from __future__ import annotations
@@ -30,17 +30,20 @@ from runtime.container_access import GatewayError
 
 _PIECE_BYTES = 1 << 18
 _MOST_TOKENS = 200
-"""Their proofs are one header, which Python's HTTP client limits to 64 KiB."""
+"""The maximum number of join tokens for which a download carries a proof of authenticity.
+
+All proofs go into one header, which Python's HTTP client limits to 64 KiB.
+"""
 
 
 class Installer:
-    """Gives new machines the install script and the program.
+    """Provides the install script and the Hivemind archive to new machines.
 
     Args:
-        folder: where the program's archive is kept while the daemon runs.
-        peer_port: the port at which new nodes join.
-        facts: of this node.
-        speaks_tls: whether the API's port does.
+        folder: where the archive is kept while the daemon runs.
+        peer_port: the port on which new nodes join.
+        facts: this node's facts, such as its address.
+        speaks_tls: whether the API port accepts TLS.
     """
 
     def __init__(self, folder: Path, peer_port: int, fsm: StateMachine, facts: NodeFacts, *, speaks_tls: bool) -> None:
@@ -53,22 +56,26 @@ class Installer:
         self._archive: tuple[IO[bytes], str] | None = None
 
     def script(self, scheme: str, host: str) -> bytes:
-        """The install script for a machine that reaches this node as `host`, which may have a port."""
+        """Return the install script for a machine that reaches this node at `host`, which may include a port."""
         name = re.sub(r":\d+$", "", host)
         if name.strip("[]") in self._fsm.state.addresses:
-            # The peer port need not be open there, and the address may move in the middle of a join.
+            # This is a floating IP. The peer port may be closed on it, and it may move during a join, so use the node's
+            # own address.
             name = _bracket(self._facts.address)
         cluster = self._fsm.state.cluster
         ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
         return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
 
     def script_for_own_address(self) -> bytes:
-        """Return the install script for a machine that reaches this node at the address that other nodes use."""
+        """Return the install script for a machine that reaches this node at its advertised address."""
         host = _bracket(self._facts.address)
         return self.script("https" if self._speaks_tls else "http", f"{host}:{self._facts.api_port}")
 
     async def program(self, nonce: str) -> Program:
-        """Raises Unavailable if the program cannot be packed."""
+        """Return the Hivemind archive, with proofs by which a holder of a join token can authenticate it.
+
+        Raises Unavailable if the archive cannot be built.
+        """
         file, digest = await self._pack_once()
         proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._fsm.state)]
         size = os.fstat(file.fileno()).st_size
@@ -76,7 +83,7 @@ class Installer:
 
     @asynccontextmanager
     async def download(self, _: None) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Open the archive for another node of the cluster. Raises GatewayError if the program cannot be packed."""
+        """Stream the archive to another node of the cluster. Raises GatewayError if the archive cannot be built."""
         try:
             file, _digest = await self._pack_once()
         except (Unavailable, OSError) as error:
@@ -96,7 +103,10 @@ def _bracket(address: str) -> str:
 
 
 def secret_hashes(state: State) -> list[str]:
-    """The hashes of the secrets of the cluster's own join token and of the newest others. Raises Unavailable."""
+    """Return the secret hashes of the cluster's default join token and of its newest other join tokens.
+
+    Raises Unavailable if the node has no cluster state yet.
+    """
     if state.cluster is None:
         raise Unavailable("this node does not know its cluster yet")
     newest = sorted(state.join_tokens.values(), key=lambda token: token.created_at_s, reverse=True)
@@ -104,9 +114,9 @@ def secret_hashes(state: State) -> list[str]:
 
 
 def _packed(folder: Path) -> tuple[IO[bytes], str]:
-    """The archive, in a file without a name, and its digest."""
+    """Build the Hivemind archive in an anonymous temporary file. Return the file and its SHA-256 digest."""
     file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 It stays open.
-    # In a process of its own: packing would hold this one's interpreter for some seconds.
+    # Use a subprocess, because packing would hold this process's GIL for several seconds.
     done = subprocess.run(
         oom_scores.unprotected([sys.executable, "-m", "hivemind.installation.program"]),
         stdout=file,

@@ -1,4 +1,7 @@
-"""Dry runs of a deploy. Any node can do them, because placement is a function of the replicated state."""
+"""Dry runs of a deploy's replica placement.
+
+Any node can compute them, because placement is a function of the replicated state.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from membership import Membership
 
 
 class Planner:
-    """Implements `api.deps.Deps.plan_deploy`, in a worker thread over one immutable State."""
+    """Plans a deploy in a worker thread, on one immutable State. Implements `api.deps.Deps.plan_deploy`."""
 
     def __init__(self, fsm: StateMachine, membership: Membership) -> None:
         self._fsm = fsm
@@ -49,7 +52,7 @@ def _planned(replica: Explained) -> PlannedReplica:
 
 
 def _reason(replica: Explained) -> str:
-    """Why the replica would be placed on its node; "" where it has none."""
+    """Explain why the replica would be placed on its node, or return "" if it would get no node."""
     score = replica.score
     if score is None:
         return ""

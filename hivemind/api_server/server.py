@@ -1,4 +1,4 @@
-"""The API's server on this node, with or without TLS."""
+"""Runs this node's HTTP API server, with or without TLS."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from runtime.supervision.restarts import StartSignal
 from runtime.supervision.supervisor import Part
 
 GRACE_S = 6.0
-"""How long requests in flight may go on at a stop; with the other steps of a stop, the whole stays under 10 s."""
+"""How long in-flight requests may continue during shutdown. This keeps the whole shutdown under 10 s."""
 
 
 class ApiServer:
-    """Serves from `run` until `shutdown`.
+    """The API server. It serves from the call to `run` until `shutdown` is set.
 
     Args:
-        certificates: None if the port speaks no TLS.
-        door: the registry on loopback, which asks the API who its users are.
-        proxied: the connections of this node's proxy, for the domain of the API.
-        from_runs: the connections of the processes that deploy stacks from git.
-        floating: the floating addresses, at which the API answers, too.
+        certificates: None if the port does not use TLS.
+        door: the image registry's loopback listener, which delegates user requests to the API.
+        proxied: connections from this node's reverse proxy, for the API's domain.
+        from_runs: connections from the subprocesses that deploy stacks from git.
+        floating: the floating IP addresses, on which the API also listens.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class ApiServer:
         self._config = config
         if certificates is not None:
             deps = replace(deps, public_key_pin=certificates.public_key_pin)
-        # Before the node takes part in gossip, which must not wait for it.
+        # Build the app now, before the node joins gossip, so that this slow step does not stall gossip.
         self._app = create_app(replace(deps, contain=contain))
         self.services = self._app.dispatcher.services
         self._certificates = certificates
@@ -61,7 +61,7 @@ class ApiServer:
         self._running = trio.Lock()
 
     async def prepare(self) -> list[Part]:
-        """Load the files for TLS, and return the parts that follow their changes.
+        """Load the TLS files, and return the background components that keep them up to date.
 
         Raises:
             StartupError: the files cannot be used.
@@ -69,7 +69,7 @@ class ApiServer:
         return [] if self._certificates is None else await self._certificates.prepare()
 
     async def run(self, started: Callable[[], None]) -> None:
-        """Serve, and call `started` once the port is open. Raises OSError where the address cannot be bound."""
+        """Serve requests, and call `started` once the port is open. Raises OSError if the address cannot be bound."""
         self._door.answer_user = self._app.serve_registry
         async with self._running:
             await serve(
@@ -93,6 +93,6 @@ class ApiServer:
         await self._floating.serve_uncovered(("0.0.0.0", "::") if bind == "::" else (bind,), accept_at)
 
     async def wait_ended(self) -> None:
-        """Return when the last request is over, after `shutdown`."""
+        """Wait until the last request has finished after `shutdown`."""
         async with self._running:
             return

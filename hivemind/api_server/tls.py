@@ -1,4 +1,7 @@
-"""TLS for the API's port: with a certificate of the cluster's CA, or with files that may be replaced at any time."""
+"""Manages the TLS certificates of the API port.
+
+The certificate is either issued by the cluster's CA, or read from user-supplied files that may be replaced at any time.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +29,22 @@ from runtime.supervision.supervisor import Part
 log = structlog.get_logger()
 
 LOOK_S = 2.0
-"""How often the files are checked for changes; a check is a few calls of stat(2)."""
+"""The interval for checking the files for changes. A check costs a few stat(2) calls."""
 OWN_LOOK_S = 30.0
-"""How often the node's own certificate is checked. A clock that was set right makes it invalid at any time."""
+"""The interval for checking the node's own certificate. A clock correction can invalidate it at any time."""
 
 
 class TlsFiles:
-    """The TLS context of new connections. `run` replaces it when a file has changed, and keeps it if the new files are
-    broken.
+    """A TLS server context that is reloaded when its files change.
+
+    `run` polls the files, and keeps the old context if the new files are invalid.
 
     Args:
-        pinned: returns the context for clients that ask for `API_NAME`, or None if they get these files, too.
+        pinned: returns the context for clients that request the server name `API_NAME`, or None to serve them these
+            files too.
 
     Attributes:
-        public_key_pin: the hash of the certificate's key; None until the files are loaded.
+        public_key_pin: the hash of the certificate's public key. None until the files are loaded.
     """
 
     def __init__(
@@ -61,7 +66,7 @@ class TlsFiles:
         return self._context
 
     def load(self) -> None:
-        """Raises StartupError where the files cannot be used."""
+        """Load the certificate and key. Raises StartupError if the files cannot be used."""
         try:
             self._seen = self._state()
             self._context = self._make()
@@ -76,7 +81,7 @@ class TlsFiles:
                 note_problem("tls_reload_failed", problem, again_s=LOOK_S)
 
     def _reload_if_changed(self) -> str:
-        """Return why the changed files cannot be used; "" otherwise."""
+        """Reload the files if they have changed. Return the error message if that fails, and otherwise ""."""
         try:
             now = self._state()
             if now == self._seen:
@@ -114,10 +119,11 @@ class TlsFiles:
 
 
 class ApiCertificates:
-    """The certificates of the API's port.
+    """Provides and renews the certificates of the API port.
 
-    The node has one of the cluster's CA, which it renews in time. With `tls_cert`, only clients that pin the CA get it.
-    It names the floating addresses, so a client that trusts the CA is served by whichever node holds one.
+    The node has its own certificate from the cluster's CA, which it renews before it expires. If `tls_cert` is set,
+    only clients that pin the CA get that one. It also covers the floating IP addresses, so a client that trusts the CA
+    can connect to whichever node holds one.
     """
 
     def __init__(self, config: DaemonConfig, identity: Identity, fsm: StateMachine, member_keys: MemberKeys) -> None:
@@ -140,7 +146,7 @@ class ApiCertificates:
         self._waits = config.tls == "auto"
 
     async def prepare(self) -> list[Part]:
-        """Load the files that the settings name, and return the parts that keep all certificates current.
+        """Load the configured files, and return the background components that keep all certificates up to date.
 
         Raises:
             StartupError: the files cannot be used.
@@ -156,14 +162,17 @@ class ApiCertificates:
         return parts
 
     async def context(self) -> ssl.SSLContext:
-        """The context for a new connection. A node that has just joined waits for the CA's key to sign with."""
+        """Return the TLS context for a new connection.
+
+        On a node that has just joined, this waits until the CA's key is available to sign its certificate.
+        """
         if self._given is not None:
             return self._given.context()
         await self._has_own.wait()
         return self._own.context()
 
     def public_key_pin(self) -> str | None:
-        """The hash of the key that clients such as curl see; None until there is a certificate."""
+        """Return the hash of the public key that clients such as curl see, or None until there is a certificate."""
         return (self._given or self._own).public_key_pin
 
     def _own_context(self) -> ssl.SSLContext | None:
@@ -181,7 +190,10 @@ class ApiCertificates:
                 await changed.wait()
 
     async def renew(self) -> None:
-        """Return when the node has a valid certificate. A new one needs the CA's key, from this node's replica."""
+        """Ensure that the node has a valid certificate.
+
+        Issuing a new certificate waits for the CA's key to be in this node's copy of the cluster state.
+        """
         async with self._renewing:
             names = certificate.names_of(self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)])
             if not await trio.to_thread.run_sync(self._is_good, self._find_cluster(), names):
@@ -192,7 +204,10 @@ class ApiCertificates:
             self._has_own.set()
 
     def _find_cluster(self) -> Cluster | None:
-        """Return None while the replica is behind the node's identity, as after a start, and may name an earlier CA."""
+        """Return the cluster row, or None if it may still name an earlier CA.
+
+        That is the case while the local state is behind the node's identity, as it is after a start.
+        """
         cluster = self._fsm.state.cluster
         return cluster if cluster is not None and cluster.ca_step >= self._identity.ca_step else None
 
@@ -200,7 +215,7 @@ class ApiCertificates:
         if cluster is not None:
             chain_pem: str | None = cluster.ca_chain_pem
         else:
-            # Only the replica knows the chain of a CA that has been rotated.
+            # After a CA rotation, only the cluster state has the chain.
             chain_pem = None if self._identity.ca_step else self._identity.ca_pems[0]
         return certificate.still_good(self._files, chain_pem, names, now=certificate.utc_now())
 

@@ -1,6 +1,6 @@
-"""Hands over the leadership, and makes backups of the replicated state.
+"""Cluster maintenance operations for the API: leadership transfer, and backups of the replicated state.
 
-A backup is a snapshot file (consensus/raft/snapshot.py) of one log index, with a checksum. Sealed secrets stay sealed.
+A backup is a checksummed snapshot file (consensus/raft/snapshot.py) at one log index. Encrypted secrets stay encrypted.
 """
 
 from __future__ import annotations
@@ -26,13 +26,16 @@ TRANSFER_SERVICE = "raft.transfer"
 _TRANSFER_TIMEOUT_S = 3.0
 _ELECTION_TIMEOUT_S = 3.0
 _ELECTION_FLUSHES = 6
-"""The successor syncs its vote, and a voter the term and then its vote. Each takes two syncs."""
+"""The number of disk syncs in an election.
+
+The successor persists its vote, and a voter persists the term and then its vote. Each of these takes two syncs.
+"""
 _CALL_TIMEOUT_S = _TRANSFER_TIMEOUT_S + _ELECTION_TIMEOUT_S + 1.0
 _CHUNK_BYTES = 64 * 1024
 
 
 class Upkeep:
-    """Implements the API's ClusterUpkeep. `folder` is for the file of a backup while it is sent."""
+    """Implements the API's ClusterUpkeep interface. `folder` holds a backup's temporary file while it is sent."""
 
     def __init__(self, raft: RaftNode, channel: PeerChannel, *, folder: Path) -> None:
         self._raft = raft
@@ -40,7 +43,10 @@ class Upkeep:
         self._folder = folder
 
     async def transfer_leadership(self, to: str | None) -> str:
-        """See ClusterUpkeep. Asks the leader, which may be another node."""
+        """Ask the leader, which may be another node, to transfer leadership. Return the new leader's ID.
+
+        See ClusterUpkeep.
+        """
         leader_id = self._raft.leader_id
         if leader_id is None:
             raise Unavailable("the cluster has no leader now")
@@ -64,7 +70,7 @@ class Upkeep:
             raise NodeUnreachable(str(error)) from error
 
     async def serve_transfer(self, peer: str, body: Any) -> str:
-        """The leader's side of `transfer_leadership`; registered as `TRANSFER_SERVICE`."""
+        """Handle `transfer_leadership` on the leader. Registered as the peer service `TRANSFER_SERVICE`."""
         own, voters = self._raft.node_id, self._raft.voters
         if body is not None and body == self._raft.leader_id:
             raise PeerRefusal("conflict", f"node {body} is already the leader")
@@ -87,7 +93,7 @@ class Upkeep:
 
     @asynccontextmanager
     async def backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
-        """See ClusterUpkeep. The state is that of this node's replica."""
+        """Stream a backup of this node's copy of the replicated state. See ClusterUpkeep."""
         path = trio.Path(self._folder / f"backup.{secrets.token_hex(4)}")
         try:
             try:

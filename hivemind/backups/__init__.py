@@ -1,13 +1,16 @@
-"""The leader's side of the backup policy. Nodes read the volumes: see `runtime.backups.capture`.
+"""Coordinates stack backups and restore tests on the leader.
+
+The nodes read the volumes: see `runtime.backups.capture`. Each backup of a stack creates a recovery point in the backup
+repository.
 
 driver.py       starts due backups, and records their results
-checker.py      keeps the recorded checks of recovery points current between backups
-run.py          one backup: waits for deploys, has the volumes captured, writes the manifest, prunes
-consistency.py  captures a stack's volumes by the best method that works
-images.py       has nodes store a stack's registry images
-presets.py      which volumes can be backed up as a dump
-verify_driver.py  starts due restore tests, and deletes their clones
-verify_run.py   one restore test; verify_plan.py: how much of a stack it can run
-read_back.py    reads a point, its images and WAL without a restore, whole or in rotation
-retention.py    the recovery points that outlast the retention
+checker.py      rechecks between backups that the repository still has each recovery point
+run.py          runs one backup: waits for deploys, captures the volumes, writes the manifest, prunes
+consistency.py  captures a stack's volumes with the most consistent method that works
+images.py       directs nodes to store a stack's images in the repository
+presets.py      detects which volumes can be backed up as a database dump
+verify_driver.py  starts due restore tests, and deletes their cloned stacks
+verify_run.py   runs one restore test; verify_plan.py: decides how much of a stack a test can run
+read_back.py    verifies a point's data, images and WAL by reading them, all at once or in rotation
+retention.py    selects the recovery points to keep beyond the retention policy
 """

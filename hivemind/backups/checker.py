@@ -1,7 +1,8 @@
-"""Keeps the recorded checks of recovery points current between backups, while this node leads.
+"""Rechecks between backups that the backup repository still has each stack's recovery points.
 
-Each backup checks its stack. A check reads the stack's whole index, so in between, the leader only lists the manifests
-regularly. It checks a stack again if that listing, a restore test, an open problem or the result's age gives a reason.
+This runs on the leader. Every backup already checks its stack. A check reads the stack's whole index, so between
+backups the leader only lists the manifests periodically. It checks a stack again if that listing differs from the
+recorded result, a restore test has failed, a problem is unresolved, or the result is too old.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ log = structlog.get_logger()
 
 POLL_S = 300.0
 MAX_AGE_S = 25 * 3600.0
-"""A little over a day, so that a stack with daily backups needs no other check."""
+"""The maximum age of a check result. It is just over a day, so daily backups make extra checks unnecessary."""
 _PAUSE_FACTOR = 100
-"""Checks that nobody has requested take at most a hundredth of the time for each stack."""
+"""Limits automatic checks of each stack to a hundredth of the elapsed time."""
 _MAX_ERROR_CHARACTERS = 2000
 
 
 class _Request:
-    """A check that users wait for. `problem` says why it has no result."""
+    """A user-requested check that callers can wait for. `problem` says why it has no result."""
 
     def __init__(self) -> None:
         self.ended = trio.Event()
@@ -51,7 +52,7 @@ class _Request:
 
 
 class BackupChecker:
-    """Checks one stack at a time. `open_repository` opens the policy's repository."""
+    """Checks the recovery points of one stack at a time. `open_repository` opens the backup policy's repository."""
 
     def __init__(self, fsm: StateMachine, proposer: Proposer, open_repository: Callable[[], Repository]) -> None:
         self._fsm, self._proposer, self._open = fsm, proposer, open_repository
@@ -60,7 +61,10 @@ class BackupChecker:
         self._paused_until_s: dict[str, float] = {}
 
     async def request(self, stacks: list[str]) -> CheckProgress:
-        """Serve CHECK_BACKUPS. Requests that wait for the same stack share a check."""
+        """Handle CHECK_BACKUPS: queue checks of `stacks`, and wait for them up to `REQUEST_WAIT_S`.
+
+        Pending requests for the same stack share one check.
+        """
         requests = [self._requests.setdefault(stack, _Request()) for stack in stacks]
         self._requested.set()
         with trio.move_on_after(REQUEST_WAIT_S):
@@ -82,7 +86,7 @@ class BackupChecker:
     async def _review_all(self, requests: Mapping[str, _Request]) -> None:
         if (access := self._get_access()) is None:
             return
-        # Read before the listing, which therefore has every backup that these rows know of.
+        # Read the rows before listing the repository, so that the listing includes every backup that the rows know of.
         rows = self._fsm.state.stack_backups
         self._paused_until_s = {stack: at_s for stack, at_s in self._paused_until_s.items() if stack in rows}
         listed: Mapping[str, Mapping[str, str]] | StoreError
@@ -107,7 +111,10 @@ class BackupChecker:
     async def _review(
         self, access: RepositoryAccess, row: StackBackup, listed: Mapping[str, str], *, is_requested: bool
     ) -> str:
-        """Check a stack if necessary, and return why that had no result. `listed` has the incarnation of each point."""
+        """Check a stack if necessary. Return why the check produced no result, or "" if there was no such problem.
+
+        `listed` maps each recovery point in the repository to the incarnation of the cluster that wrote it.
+        """
         if change := self._explain_change(access, row):
             return change
         repository, stack, began_s, good = self._open(), row.stack, trio.current_time(), find_expected(row)
@@ -118,7 +125,7 @@ class BackupChecker:
         try:
             is_doubtful = is_requested or _has_test_failed_since_check(row)
             findings = await repository.survey(stack, before_s=clock.now_s(), is_doubtful=is_doubtful)
-            # The repository learns of an interrupted backup only from the next one.
+            # Ignore the data of failed backups: the repository learns of an interrupted backup only from the next one.
             orphans = {point: names for point, names in findings.orphans.items() if point not in row.failed_points}
             report = summarize(replace(findings, orphans=orphans))
             if good is not None and good.point not in report.points:
@@ -136,7 +143,7 @@ class BackupChecker:
         return _needs_check(row, own, clock.now_s())
 
     def _explain_change(self, access: RepositoryAccess, row: StackBackup) -> str:
-        """Return why a result for `row` would be out of date; "" if it would not."""
+        """Return why a check result for `row` would be stale, or "" if it would still be valid."""
         now = get_stack_backup(self._fsm.state, row.stack)
         if now.running is not None:
             return f"a backup of stack {row.stack} is running, and checks it afterwards"
@@ -156,7 +163,10 @@ class BackupChecker:
     async def _record_failure(
         self, access: RepositoryAccess, row: StackBackup, error: StoreError, *, is_lost: bool
     ) -> str:
-        """Record that a stack cannot be checked. With `is_lost`, its last good backup cannot be restored either."""
+        """Record that a stack's backups cannot be checked.
+
+        With `is_lost`, also record that its last good backup cannot be restored.
+        """
         reason = str(error)[:_MAX_ERROR_CHARACTERS]
         log.info("backups_not_checked", stack=row.stack, reason=reason)
         if not self._explain_change(access, row):
@@ -172,17 +182,24 @@ class BackupChecker:
 
 
 def _has_test_failed_since_check(row: StackBackup) -> bool:
-    """A restore test reads file data, and marks the packs in which it finds damage."""
+    """Return whether a restore test has failed since the last check.
+
+    A restore test reads file data and marks the packs in which it finds damage, so a new check may have a different
+    result.
+    """
     has_failed = row.tests.last is not None and row.tests.last.status == "failed"
     return has_failed and (row.tests.ended_at_s or 0.0) > (row.check.checked_at_s or 0.0)
 
 
 def _needs_check(row: StackBackup, own: Collection[str], now_s: float) -> bool:
-    """Return whether a stack's recorded check may be out of date. `own` has this incarnation's listed points."""
+    """Return whether a stack's recorded check may be out of date.
+
+    `own` has the listed recovery points that this incarnation of the cluster wrote.
+    """
     check = row.check
     if check.checked_at_s is None or abs(now_s - check.checked_at_s) > MAX_AGE_S:
         return True
-    # Objects may return, as when a copy of the repository is completed.
+    # Missing objects may reappear, for example when a copy of the repository completes.
     if check.error or check.report.damaged or check.report.orphans or row.lost is not None:
         return True
     if _has_test_failed_since_check(row):

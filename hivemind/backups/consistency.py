@@ -1,7 +1,7 @@
-"""Captures the volumes of a stack by the best method that works.
+"""Captures a stack's volumes for a backup, using the most consistent method that works.
 
-At best, all volumes show one instant, as after a power cut. Otherwise databases are captured first and files
-afterwards, so that no row refers to a file that is missing because it was written too late.
+Ideally, all volumes are captured at one instant, which gives a crash-consistent snapshot. Otherwise, databases are
+captured first and files afterwards, so that no database row refers to a file that is missing from the backup.
 """
 
 from __future__ import annotations
@@ -28,15 +28,17 @@ _ATTEMPTS = 3
 
 
 class StackCapture:
-    """Call `open`, `capture` and `finish`, in this order. They raise VolumeError.
+    """Coordinates the capture of a stack's volumes across their nodes.
+
+    Call `open`, `capture` and `finish`, in this order. They raise VolumeError.
 
     Args:
         homes: the node of each volume and host path.
-        dumps: for the volumes that have a known database server.
+        dumps: the dump commands for the volumes that have a known database server.
 
     Attributes:
-        warning: why the volumes are not of one instant, or "".
-        flaws: the reasons why the result is no good backup.
+        warning: why the volumes were not captured at one instant, or "".
+        flaws: the reasons why the result is not a reliable backup.
     """
 
     def __init__(
@@ -60,7 +62,11 @@ class StackCapture:
         *,
         is_full: bool = False,
     ) -> None:
-        """`too_busy`: the volumes among `dumps` for which a freeze is not even tried. `excludes` has patterns."""
+        """Start the capture on the nodes.
+
+        `too_busy` lists the volumes in `dumps` that are dumped without even trying a freeze. `excludes` has the exclude
+        patterns of each volume.
+        """
         self._too_busy = too_busy
         opening = partial(Opening, dumped=tuple(too_busy), is_full=is_full, excludes=dict(excludes))
         for facts in await self._call(services.OPEN, self._homes, opening):
@@ -88,7 +94,10 @@ class StackCapture:
         ]
 
     def _warn_of_dump(self, entry: VolumeEntry) -> str:
-        """A restore loads the dump into an empty volume, where only the image creates accounts."""
+        """Return a warning about what a MySQL dump lacks, or "" for other entries.
+
+        A restore loads the dump into an empty volume, which then has only the accounts that the image creates.
+        """
         if entry.dump != "mysql":
             return ""
         return (
@@ -121,17 +130,18 @@ class StackCapture:
         )
 
     async def _try_instant(self, volumes: Collection[str]) -> str:
-        """Return why the volumes could not be captured at one instant; "" if they were.
+        """Try to capture the volumes at one instant. Return why that failed, or "" on success.
 
-        No node captures before all are frozen, and each checks that its freeze has lasted. So they share an instant.
-        Snapshots on one node also work without a freeze, but may then lack a file that was not synced, and have the
-        row that refers to it. So for several volumes that is the last resort.
+        No node captures until all nodes have frozen their containers, and each checks that its freeze lasted until the
+        capture. This guarantees a common instant. Snapshots on a single node also work without a freeze, but may then
+        contain a database row without the unsynced file that it refers to. So for several volumes, that is the last
+        resort.
         """
         may_run = len({self._homes[name] for name in volumes}) == 1 and all(self._facts[n].is_pooled for n in volumes)
         problem = ""
         for attempt in range(0 if may_run and len(volumes) == 1 else _ATTEMPTS):
             if attempt:
-                # The application catches up with its requests.
+                # Let the application catch up with its requests.
                 await trio.sleep(self._limit_s / 2)
             if not (problem := await self._try_once(volumes, self._limit_s)):
                 return ""
@@ -147,7 +157,7 @@ class StackCapture:
     async def _call(
         self, service: Service[S, R], volumes: Collection[str], make: Callable[..., S], **fields: object
     ) -> list[R]:
-        """Run a step on the nodes of `volumes` at the same time. The first error ends the wait for the others."""
+        """Run a step concurrently on the nodes of `volumes`. The first error cancels the wait for the other nodes."""
         results, errors = list[R](), list[VolumeError]()
 
         async def call(node_id: str) -> None:

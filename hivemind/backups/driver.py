@@ -1,6 +1,7 @@
-"""Begins the backups that are due or requested, and records their results, while this node leads.
+"""Starts the stack backups that are due or requested, and records their results. Runs on the leader.
 
-A backup ends with its leader. It then counts as failed, so the pauses between retries also break a loop of crashes.
+A backup is aborted when its leader steps down or crashes. It then counts as failed, so the retry backoff also breaks a
+crash loop.
 """
 
 from __future__ import annotations
@@ -29,16 +30,18 @@ from runtime.volumes.backups.retries import fail_fast
 log = structlog.get_logger()
 
 _SWEEP_S = 60.0
-"""How often all stacks are looked at, which finds new stacks and volumes."""
+"""The interval for rescanning all stacks, which discovers new stacks and volumes."""
 _POLL_S = 1.0
 _MOST_RUNS = 4
 _MOST_DELAY_S = 3600.0
-"""A backup that has waited so long for a deploy or a restore fails, and so raises an alert."""
+"""How long a backup may wait for a deploy or a restore. After that it fails, which raises an alert."""
 _INTERRUPTED = PointReport(error="the leader restarted or changed during the backup", is_interrupted=True)
 
 
 class BackupDriver:
-    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+    """Runs the backup scheduler whenever this node is the leader. `proposer` must submit only to the local Raft
+    node.
+    """
 
     def __init__(self, deps: RunDeps, proposer: Proposer, raft: RaftView) -> None:
         self._deps = deps
@@ -50,14 +53,17 @@ class BackupDriver:
 
 
 class _Term:
-    """A node works on one stack at a time, so no two backups wait for each other's slots."""
+    """The backup scheduler for one leadership term.
+
+    Each node works on only one stack at a time, so two backups never wait for each other's slots.
+    """
 
     def __init__(self, deps: RunDeps, proposer: Proposer) -> None:
         self._deps = deps
         self._fsm = deps.fsm
         self._proposer = proposer
         self._due: dict[str, tuple[float, set[str | None]]] = {}
-        """By stack: the Unix time of its next backup, and the nodes of its volumes."""
+        """For each stack, the Unix time of its next backup and the nodes of its volumes."""
         self._active: dict[str, set[str | None]] = {}
         self._delayed_s: dict[str, float] = {}
 
@@ -117,7 +123,7 @@ class _Term:
                     if self._compute_due_s(stack) <= clock.now_s():
                         self._active[stack] = nodes
                         nursery.start_soon(self._back_up, stack)
-            # Also for a stack that waits: others must not take its nodes in turn for ever.
+            # Also reserve the nodes of a waiting stack, so that other stacks cannot starve it.
             busy |= nodes
 
     def _is_delayed(self, stack: str) -> bool:
@@ -135,7 +141,7 @@ class _Term:
                 log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.error)
                 self._active[stack] = set()
                 await insist(self._proposer, EndStackBackup(stack, run.point, report, self._report_check(work)))
-                # The remains of failed backups may be what has filled the target.
+                # Prune after a failure too, because the leftovers of failed backups may be what filled the target.
                 with fail_fast():
                     if not report.is_stored and (warning := await work.prune()):
                         log.info("stack_backup_not_pruned", stack=stack, reason=warning)
@@ -149,7 +155,10 @@ class _Term:
         return summarize(work.findings)
 
     async def _make(self, stack: str, run: PointRun, work: StackRun) -> PointReport:
-        """Stop if the cluster forgets the backup, as it does when the stack or the policy is deleted."""
+        """Run the backup and return its report.
+
+        The backup is cancelled if the cluster drops its record, which happens when the stack or the policy is deleted.
+        """
         report = PointReport(error="the backup was cancelled", is_interrupted=True)
 
         async def watch() -> None:

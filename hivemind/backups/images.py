@@ -1,4 +1,4 @@
-"""Has the nodes store the registry images and local images of a stack for one recovery point."""
+"""Directs nodes to store a stack's registry images and local images in the backup repository."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ _MAX_REASON = 500
 
 
 class StackImages:
-    """No failure to get an image is an error of the backup.
+    """Stores the images of a stack for one recovery point. Failing to get an image does not fail the backup.
 
     Attributes:
-        saved: the images that the repository has.
-        gaps: the reason for each other one, as in `RecoveryPoint.uncovered`.
+        saved: the images that are in the repository.
+        gaps: why each other image is missing, in the format of `RecoveryPoint.uncovered`.
     """
 
     def __init__(self, nodes: Nodes, state: State, contents: StackContents) -> None:
@@ -43,7 +43,7 @@ class StackImages:
         self.gaps: dict[str, str] = {}
 
     async def store(self, repository: Repository) -> None:
-        """Below feature level 7, nothing is stored."""
+        """Upload the stack's images to the backup repository. Does nothing below feature level 7."""
         names = list_outside_images(self._contents)
         if self._contents.backup_settings.images is False:
             self.gaps = dict.fromkeys(map(name_gap, names), "excluded")
@@ -56,7 +56,7 @@ class StackImages:
     async def _store_all(self, repository: Repository, names: Sequence[str]) -> None:
         contents = self._contents
         points = (await repository.list_points(contents.namespace, repository.incarnation)).points
-        # The newest of each name and architecture comes last, and so stays.
+        # For each name and architecture, the newest image comes last, and so wins.
         earlier = (each for point in points[::-1] if point.tenant == contents.tenant for each in point.engine_images)
         known = {(each.name, each.architecture): each for each in earlier if each.name in names}.values()
         folder = await BlobFolder.open(repository) if known else None
@@ -65,14 +65,18 @@ class StackImages:
             self.saved += await self._store_one(name, tuple(each for each in intact if each.name == name))
 
     async def _store_one(self, name: str, known: tuple[SavedImage, ...]) -> Sequence[SavedImage]:
-        """Store the image once for each architecture that runs it. A tag without a digest may have moved."""
+        """Store an image once for each architecture on which it runs.
+
+        `known` has copies from earlier backups. They are trusted only if `name` has a digest, because a tag may have
+        moved.
+        """
         saved, problems = list(known if digest_in(name) else ()), list[str]()
         stack_nodes = {node_id for each in self._users.values() for node_id in each}
         nodes = sorted(self._ready, key=lambda node: (node.id not in stack_nodes, node.id != self._nodes.node_id))
         users = [node for node in nodes if node.id in self._users.get(name, ())]
 
         async def ask(node: Node, *, pulls: bool = False) -> bool:
-            """Return False if the node's engine has no images."""
+            """Ask a node to store the image. Return False if the node's engine does not use images."""
             request = ImageRequest(name, self._contents.namespace, "missing" if pulls else "never")
             try:
                 result = await self._nodes.call(node.id, STORE_IMAGE, StoreRequest(request, known))

@@ -1,4 +1,4 @@
-"""Finds the dump that can replace the files of a volume. Pure."""
+"""Detects whether a volume can be backed up as a database dump instead of as files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from runtime.engine.image_facts import ImageFacts
 
 
 def find_dump(state: State, volume: str) -> Dump | None:
-    """Return the preset of the known server that runs on the volume; None if others may keep files there, too."""
+    """Return the dump preset for the known database server that runs on the volume.
+
+    Returns None if there is no such server, or if other containers may store files in the volume too.
+    """
     tasks = [task for task in state.list_volume_users(volume) if task.wanted and not task.run]
     if len(tasks) != 1 or tasks[0].status.state is not TaskState.RUNNING:
         return None

@@ -1,7 +1,7 @@
-"""Reads back what an empty server needs for a recovery point: its data, its images and the WAL.
+"""Verifies a recovery point by reading back what disaster recovery needs: its data, images and WAL.
 
-Nothing comes from a node's disk or cache. The objects are ordered by the hash of their names, so successive tests
-under a budget go round all of them, however the newest point changes meanwhile.
+Everything is read from the backup repository, never from a node's disk or cache. Objects are ordered by the hash of
+their names, so successive tests with a download budget cycle through all of them, even as the newest point changes.
 """
 
 from __future__ import annotations
@@ -33,15 +33,21 @@ from runtime.engine.errors import EngineError
 from runtime.volumes.results import VolumeError
 
 IsInRegistry = Callable[[str, str], Awaitable[bool]]
-"""Takes an image and the namespace whose credentials to use. Raises EngineError."""
+"""A function that checks whether an image is in its registry.
+
+It takes the image, and the namespace whose credentials to use. Raises EngineError.
+"""
 CheckState = Callable[[Repository], Awaitable[None]]
-"""Reads the newest cluster state. Raises RepositoryDamaged and StoreError."""
+"""A function that verifies the newest cluster state in a repository by reading it.
+
+Raises RepositoryDamaged or StoreError.
+"""
 _POLL_S = 5.0
 _REGISTRY_TIMEOUT_S = 60.0
 
 
 class Selection(Struct, frozen=True):
-    """The objects that one test reads. `cursor` is where the next one continues; "" if these are all."""
+    """The objects that one test reads. The next test continues at `cursor`, which is "" if this one reads all."""
 
     names: frozenset[str]
     size_bytes: int
@@ -49,7 +55,7 @@ class Selection(Struct, frozen=True):
 
 
 def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | None) -> Selection:
-    """Take the objects after `cursor` that fit into the limit, and at least one."""
+    """Select the objects after `cursor` that fit into `limit_bytes`. At least one object is always selected."""
     if limit_bytes is None or sum(sizes.values()) <= limit_bytes or not sizes:
         return Selection(frozenset(sizes), sum(sizes.values()))
     names = {hashlib.sha256(name.encode()).hexdigest()[:16]: name for name in sizes}
@@ -64,10 +70,12 @@ def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | Non
 
 
 class ReadBack:
-    """Methods raise RepositoryDamaged for what a recovery would lack, and StoreError.
+    """Reads and verifies the repository objects of one recovery point.
+
+    Methods raise RepositoryDamaged if something that a recovery needs is missing or corrupt, and StoreError.
 
     Attributes:
-        sizes: of all objects, once `survey` has returned.
+        sizes: the size of each object. Available once `survey` has returned.
     """
 
     def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
@@ -97,22 +105,25 @@ class ReadBack:
                 self.sizes |= {each.name: sizes[each] for each in chunks if each in sizes}
 
     async def read_data(self, names: Collection[str]) -> None:
-        """Read those of these objects that have the point's volumes."""
+        """Read and verify the objects in `names` that hold the point's volume data."""
         await self._repository.read_objects(self._point, [each for each in self._data if each in names])
 
     async def read_unrestored(self) -> None:
-        """Read the host paths and the compose project, which a test never restores."""
+        """Read and verify the host paths and the Compose project, which a restore test never restores."""
         point = replace(self._point, volumes=tuple(each for each in self._point.volumes if each.host_path))
         if point.snapshots:
             await self._repository.read_objects(point, list(await self._repository.list_objects(point)))
 
     async def read_rest(self, names: Collection[str]) -> None:
-        """Read those of these objects that a restore into a running cluster does without."""
+        """Read and verify the objects in `names` that a restore into a running cluster would not read.
+
+        These are the images and the WAL.
+        """
         await self._repository.check_for_restic(self._point)
         await self._read_images(self._point.image_blobs.intersection(names))
         for volume, archive, entries in self._wal:
             skipped = [each for each in entries if isinstance(each, Chunk) and each.name not in names]
-            # A database that was stopped during the backup has no base from it, and has lost nothing.
+            # A database that was stopped during the backup has no base backup in this point, which is not a loss.
             catalog = await archive.read_catalog()
             is_base = any(self._point.id in catalog.map_bases(each).values() for each in catalog.histories)
             try:
@@ -123,7 +134,7 @@ class ReadBack:
                 raise RepositoryDamaged(f"volume {volume.name}: {error}") from error
 
     async def _read_images(self, digests: Collection[str]) -> None:
-        """Go on after damage, so that the next backup replaces all of it."""
+        """Verify image blobs. Continue after finding damage, so that the next backup replaces all damaged blobs."""
         failures = []
         for digest in sorted(digests):
             try:
@@ -144,11 +155,11 @@ class ReadBack:
 
 
 async def _skip(_point: str) -> None:
-    """Each base backup is a recovery point, and has its own test."""
+    """Skip verifying a base backup. Each base backup is a recovery point, and has its own test."""
 
 
 async def _list_wal(archive: RepositoryArchive) -> set[Chunk]:
-    """Return the WAL that follows a base backup."""
+    """Return the WAL chunks that follow a base backup."""
 
     def list_replayed(catalog: Catalog) -> set[Chunk]:
         return {chunk for each in catalog.histories for chain in catalog.list_chains(each) for chunk, _ in chain.chunks}
@@ -157,7 +168,10 @@ async def _list_wal(archive: RepositoryArchive) -> set[Chunk]:
 
 
 async def _wait_for_wal(archive: RepositoryArchive, volume: str) -> set[Chunk]:
-    """A running server uploads its first WAL shortly after its first backup."""
+    """Wait for the archive to have WAL that follows a base backup, and return those chunks.
+
+    A running server uploads its first WAL shortly after its first backup. Raises RepositoryDamaged on a timeout.
+    """
     deadline_s = trio.current_time() + 3 * ARCHIVE_PERIOD_S
     while not (chunks := await _list_wal(archive)):
         if trio.current_time() >= deadline_s:
@@ -167,9 +181,10 @@ async def _wait_for_wal(archive: RepositoryArchive, volume: str) -> set[Chunk]:
 
 
 async def ask_registries(point: RecoveryPoint, contents: StackContents, is_in_registry: IsInRegistry) -> list[str]:
-    """Check the images that the point does not store, and return a sentence for each that cannot be confirmed.
+    """Check that the images that the recovery point does not store are still in their registries.
 
-    Raises RepositoryDamaged if a registry has dropped one.
+    Returns a message for each image that cannot be confirmed. Raises RepositoryDamaged if a registry no longer has an
+    image.
     """
     doubts, stored = [], {each.name for each in point.engine_images}
     for image in (each for each in list_outside_images(contents) if each not in stored):

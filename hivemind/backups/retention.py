@@ -1,4 +1,4 @@
-"""The recovery points that outlast the policy's retention. Pure."""
+"""Selects the recovery points that pruning must keep in addition to those that the retention policy keeps."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consensus.store.state import State
 REPLACED_KEPT_DAYS = 30
 REPLACED_KEPT_S = REPLACED_KEPT_DAYS * 86400.0
 _LEAST_DROP_BYTES = 64 << 10
-"""Temporary files come and go in small volumes."""
+"""The minimum shrinkage that counts as a drop, because temporary files come and go in small volumes."""
 
 
 def list_protected(
@@ -39,10 +39,11 @@ def list_protected(
 def _list_retained_without_steps(
     state: State, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps
 ) -> set[str]:
-    """Return the ids of the points that the policy would keep if the clock had made no steps.
+    """Return the IDs of the points that the policy would keep if the clock had never jumped.
 
-    A point with a wrong date counts as another day, week and month, and would displace the oldest point of each.
-    The dates are converted both to today's clock and to the oldest point's, because either may be the right one.
+    A point with a wrong date counts as a separate day, week and month, and would displace the oldest point of each. The
+    dates are converted both to the current clock and to the oldest point's clock, because either may be the correct
+    one.
     """
     shifts_s = [steps.convert_s(each.at_s, now_s) - each.at_s for each in newest_first]
     if state.backup_policy is None or not any(shifts_s):
@@ -57,9 +58,10 @@ def _list_retained_without_steps(
 
 
 def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
-    """Yield the id of the last complete point with each line of data, unless that data was replaced long ago.
+    """Yield the ID of the last complete point of each volume lineage, unless that data was replaced long ago.
 
-    Otherwise a few backups of an empty volume, as after a reinstall, would expire the last one with the real data.
+    A volume starts a new lineage when its data is replaced. Without this rule, a few backups of an empty volume, as
+    after a reinstall, would expire the last backup with the real data.
     """
     seen: set[tuple[str, str]] = set()
     for point in (each for each in newest_first if each.complete):
@@ -72,10 +74,14 @@ def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -
 
 
 def list_recent(newest_first: Sequence[RecoveryPoint], hours: int) -> Iterator[str]:
-    """Yield the ids of the points of the last hours with backups, so that neither a pause nor a clock expires them."""
+    """Yield the IDs of the points within the last `hours`, counted back from the newest point.
+
+    The window is not measured from the current time, so neither a pause in backups nor a clock jump expires these
+    points.
+    """
     left_s = hours * 3600.0
     for point, older in pairwise(newest_first):
-        # One gap counts for at most half, so a clock that has jumped ahead leaves the rest.
+        # One gap uses at most half of the window, so a forward clock jump leaves the other half.
         left_s -= min(max(0.0, point.at_s - older.at_s), hours * 1800.0)
         if left_s <= 0:
             return
@@ -90,7 +96,7 @@ def list_before_drops(newest_first: Sequence[RecoveryPoint], now_s: float) -> It
 
 
 def warn_of_drop(newest_first: Sequence[RecoveryPoint]) -> str:
-    """Return a warning if the newest point has much less data than the complete one before it; else ""."""
+    """Return a warning if the newest point has much less data than the previous complete point, or else ""."""
     older = next((each for each in newest_first[1:] if each.complete), None)
     if older is None or not newest_first[0].complete or not (drops := list(_describe_drops(newest_first[0], older))):
         return ""
@@ -101,7 +107,11 @@ def warn_of_drop(newest_first: Sequence[RecoveryPoint]) -> str:
 
 
 def _describe_drops(point: RecoveryPoint, older: RecoveryPoint) -> Iterator[str]:
-    """A dump is no measure for files. Data that was replaced is protected by `list_last_of_replaced`."""
+    """Describe each volume that shrank to less than half of its size between `older` and `point`.
+
+    A dump is never compared with a file backup. Replaced data is not compared either, because `list_last_of_replaced`
+    protects it.
+    """
     sizes = {(each.name, each.line, bool(each.dump)): each.data.size_bytes for each in older.volumes}
     for each in point.volumes:
         before, now = sizes.get((each.name, each.line, bool(each.dump)), 0), each.data.size_bytes

@@ -1,4 +1,4 @@
-"""Makes one recovery point of a stack."""
+"""Runs one backup of a stack, which creates a recovery point, and then prunes expired points."""
 
 from __future__ import annotations
 
@@ -44,13 +44,19 @@ from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, Volu
 
 _DEPLOY_WAIT_S = 600.0
 _DUMPS_IN_A_ROW = 7
-"""After a dump, only each so many backups try to freeze the database. A failed attempt uploads its files in vain."""
+"""After falling back to a dump, only every Nth backup tries to freeze the database again.
+
+A failed attempt wastes an upload of the database's files.
+"""
 _LONGEST_MESSAGE = 2000
 _MAX_GAPS = 1000
 
 
 class RunDeps(Struct, frozen=True, kw_only=True):
-    """`collect` blocks, and raises SecretUnavailable. `store_images` and `add_project` raise StoreError."""
+    """The dependencies of a stack backup.
+
+    `collect` blocks, and raises SecretUnavailable. `store_images` and `add_project` raise StoreError.
+    """
 
     fsm: StateMachine
     nodes: Nodes
@@ -61,11 +67,11 @@ class RunDeps(Struct, frozen=True, kw_only=True):
 
 
 class StackRun:
-    """A backup that the cluster has recorded as running.
+    """Executes one stack backup that the cluster has recorded as running.
 
     Attributes:
-        findings: what `prune` has found in the repository, even if nothing may be deleted; None if it was not checked.
-            `make` calls `prune` once the recovery point is stored.
+        findings: the result of the repository check that `prune` performs, even if it may delete nothing. None if no
+            check was done. `make` calls `prune` once the recovery point is stored.
     """
 
     def __init__(self, deps: RunDeps, stack: str, run: PointRun) -> None:
@@ -86,7 +92,7 @@ class StackRun:
         return replace(report, error=report.error[:_LONGEST_MESSAGE], warning=report.warning[:_LONGEST_MESSAGE])
 
     async def prune(self) -> str:
-        """Delete expired points and the remains of failed backups, and set `findings`. Returns a warning, or ""."""
+        """Delete expired points and the leftovers of failed backups, and set `findings`. Return a warning, or ""."""
         fsm, stack, warnings = self._deps.fsm, self._stack, list[str]()
         if fsm.state.backup_policy is None:
             return ""
@@ -107,7 +113,7 @@ class StackRun:
         return "; ".join(filter(None, warnings))
 
     async def _repair_index(self, warnings: list[str]) -> None:
-        """Keep the new point readable for restic, which would otherwise look for its data in damaged packs."""
+        """Repair restic's index, so that restic does not look for the new point's data in damaged packs."""
         try:
             repository = self._deps.repositories.open()
             if repository.writes_restic and not repository.is_append_only:
@@ -138,14 +144,14 @@ class StackRun:
     async def _should_read_back(self, repository: Repository) -> bool:
         """Return whether this backup must verify the stored data that it reuses.
 
-        A restore test marks the damaged packs that it reads, and backups replace those anyway. The test stops early, so
-        the other packs are suspect too. They are read only if that fits into the download budget of one test.
+        A restore test marks the damaged packs that it reads, and backups replace those anyway. But a failing test stops
+        early, so the other packs are suspect too. They are read only if that fits into the download budget of one test.
         """
         state, stack = self._deps.fsm.state, self._stack
         if not _has_failed_test(state, stack):
             return False
         if not repository.writes_restic:
-            # The old format has no marks, and uploads everything again instead of downloading.
+            # The old repository format cannot mark damage, and re-uploads everything instead of downloading it.
             return True
         row = stack_backups.get_stack_backup(state, stack)
         limit_bytes = compute_limit_bytes(state, row, clock.now_s())
@@ -179,7 +185,7 @@ class StackRun:
         try:
             await self._deps.store_images(repository, versions)
         except StoreError as error:
-            # The data is worth keeping: an image can be built again.
+            # Keep the data anyway, because an image can be rebuilt.
             flaws.append(str(error))
         outside = StackImages(self._deps.nodes, fsm.state, contents)
         await outside.store(repository)
@@ -194,7 +200,7 @@ class StackRun:
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
         warnings += [*contents.warnings, project_warning]
         return PointReport(
-            # The point stays complete without a host path, so that a restore of the volumes chooses it.
+            # A missing host path does not make the point incomplete, so that a restore of the volumes still chooses it.
             error="; ".join([*flaws, *(f"host path {path} was not backed up: {why}" for path, why in unread.items())]),
             host_paths=paths,
             is_stored=True,
@@ -208,7 +214,7 @@ class StackRun:
         )
 
     async def _find_host_paths(self) -> tuple[dict[str, str], dict[str, str]]:
-        """Return the node of each included host path that can be read, and the reason for each other one."""
+        """Check the included host paths. Return the node of each readable path, and the error for each other path."""
         state = self._deps.fsm.state
         homes, unread = plan_host_paths(state, stack_backups.get_stack_backup(state, self._stack), clock.now_s())
         for path, node_id in homes.items():
@@ -219,7 +225,7 @@ class StackRun:
         return {path: node_id for path, node_id in homes.items() if path not in unread}, unread
 
     def _plan(self, state: State, paths: Mapping[str, str]) -> tuple[StackCapture, list[str]]:
-        """Return the capture, and the volumes to dump at once."""
+        """Return the `StackCapture` for this backup, and the volumes to dump without first trying a freeze."""
         stack = self._stack
         if delay := stack_backups.explain_delay(state, stack):
             raise VolumeError(f"it cannot start, because it is still {delay}")
@@ -236,7 +242,10 @@ class StackRun:
         return StackCapture(self._deps.nodes, stack, self._run.point, homes, dumps, limit_s), too_busy
 
     def _refuse_changes(self, before: State, copies: Mapping[str, object]) -> None:
-        """The specs and secrets of `before` must be those that the captured data belongs to."""
+        """Raise VolumeBusy if the stack has changed since the state `before`.
+
+        The specs and secrets in `before` are stored with the backup, so they must match the captured data.
+        """
         state, stack = self._deps.fsm.state, self._stack
         if delay := stack_backups.explain_delay(state, stack):
             raise VolumeBusy(f"it was interrupted, and is {delay}")
@@ -278,7 +287,7 @@ def _has_failed_test(state: State, stack: str) -> bool:
 
 
 def _map_excludes(state: State, stack: str, paths: Iterable[str]) -> dict[str, tuple[str, ...]]:
-    """Return the patterns by the keys of volumes, and by host paths."""
+    """Return the exclude patterns of each volume key and host path."""
     exclusions, volumes = (
         stack_backups.get_stack_backup(state, stack).settings.exclude,
         stack_backups.list_captured_volumes(state, stack),
@@ -294,12 +303,15 @@ def _map_copies(state: State, stack: str) -> dict[str, object]:
 
 
 def _list_hooked(state: State, stack: str) -> set[str]:
-    """Return the rollouts whose hooks have run. One may begin and end during a backup."""
+    """Return the IDs of the stack's deployments that have run hooks.
+
+    Such a deployment may start and finish entirely during a backup.
+    """
     rows = (state.deployments[key] for key in list_keys(state, "deployments", stack))
     return {each.id for each in rows if each.hook_runs}
 
 
 def _name_servers(contents: StackContents, entries: Iterable[VolumeEntry]) -> tuple[VolumeEntry, ...]:
-    """Give the volume of each managed database the app whose image replays its WAL."""
+    """Record, in the entry of each managed database's volume, the app whose image will replay its WAL."""
     apps = {short(data.volume): app for app, data in contents.databases.items()}
     return tuple(replace(each, app=each.app or apps.get(each.name, "")) for each in entries)

@@ -1,6 +1,7 @@
-"""Runs the restore tests that are due or requested, one at a time, while this node leads.
+"""Runs the restore tests that are due or requested, one at a time, on the leader.
 
-A test ends with its leader, and is repeated a day later: it may be what made the daemon crash.
+A restore test verifies a backup by restoring it into an isolated clone of the stack. A test that is interrupted by a
+leader change is retried only a day later, because it may be what crashed the daemon.
 """
 
 from __future__ import annotations
@@ -29,12 +30,15 @@ from runtime.supervision.containment import contain, contained, explain
 _SWEEP_S = 60.0
 _POLL_S = 1.0
 _STOP_WAIT_S = 120.0
-"""How long the next test waits for the containers of the last one. Those on a lost node stay for longer."""
+"""How long the next test waits for the previous test's containers to stop. Those on a lost node remain longer."""
 _INTERRUPTED = RestoreTestResult("skipped", "the leader restarted or changed during the test")
 
 
 class VerifyDriver:
-    """`proposer` submits to this node's Raft only. `is_in_registry` is None for an engine without images."""
+    """Schedules restore tests while this node is the leader.
+
+    `proposer` must submit only to the local Raft node. `is_in_registry` is None if the engine does not use images.
+    """
 
     def __init__(
         self,
@@ -68,7 +72,7 @@ class VerifyDriver:
                 await self._fsm.wait_for_change(**inputs)
 
     async def _choose(self) -> str | None:
-        """Return the stack to test now. Scheduled tests give way to backups and to real restores."""
+        """Return the stack to test now, if any. Scheduled tests yield to backups and to real restores."""
         state, now_s = self._fsm.state, self._services.deps.now_s()
         rows = sorted(state.stack_backups.values(), key=lambda row: (row.tests.ended_at_s or 0.0, row.stack))
         requested = next((row.stack for row in rows if row.tests.is_requested), None)
@@ -106,7 +110,7 @@ class VerifyDriver:
                 await trio.sleep(_POLL_S)
 
     async def _delete(self, name: str) -> None:
-        """Propose nothing while only stopping containers are left."""
+        """Delete a test's cloned stack. No command is proposed while only stopping containers remain."""
         if (
             has_objects(self._fsm.state, name)
             or find_open_restore(self._fsm.state, name)

@@ -1,4 +1,4 @@
-"""Decides how much of a stack a restore test can run without harming anything else. Pure."""
+"""Decides how much of a stack a restore test can run without affecting other workloads."""
 
 from __future__ import annotations
 
@@ -22,17 +22,24 @@ from runtime.node.disks import Disk
 from runtime.node.node_vitals import NodeVitals
 
 MEMORY_RESERVE_BYTES = 128 << 20
-"""A test is stopped when one of its nodes has less memory available."""
+"""The minimum available memory. A test is stopped if one of its nodes has less."""
 _HEADROOM = 1.5
-"""Programs need more memory while they start, and a loaded dump is larger than its text."""
+"""The safety factor for memory and disk estimates.
+
+Programs need more memory while they start, and a loaded dump is larger than its text.
+"""
 
 
 class NoRoom(Exception):
-    """Not even the data fits."""
+    """No node has enough disk space to restore even the data."""
 
 
 class Needs(Struct, frozen=True):
-    """`memory_bytes`: what a replica uses in production, by the bare name of its app, as far as that is known."""
+    """The resources that a restore test needs.
+
+    `memory_bytes` is the memory that a replica uses in production, where known, keyed by app name without the
+    namespace.
+    """
 
     disk_bytes: int
     memory_bytes: Mapping[str, int]
@@ -41,9 +48,11 @@ class Needs(Struct, frozen=True):
 def plan_test(
     state: State, clone: Clone, saved: StackContents, needs: Needs, vitals: Mapping[str, NodeVitals]
 ) -> tuple[StackContents, str]:
-    """Return the contents to restore, and why they have no apps; "" if they have all. Raises NoRoom.
+    """Return the stack contents to restore, and the reason if the apps cannot be started.
 
-    Only nodes with room for the whole stack are used, because the scheduler knows reservations and not actual use.
+    If there is a reason, the contents have only the data. Otherwise the reason is "". Raises NoRoom if not even the
+    data fits. Only nodes with capacity for the whole stack are used, because the scheduler knows reservations and not
+    actual usage.
     """
     tenant, disk_bytes = state.find_node_tenant(clone.source), int(needs.disk_bytes * _HEADROOM)
     nodes = {
@@ -79,7 +88,7 @@ def plan_test(
 
 
 def _shrink(spec: AppSpec) -> AppSpec:
-    """One replica is enough, unless replicas have their own data or form a cluster."""
+    """Scale an app down to one replica, unless its replicas have their own data or form a cluster."""
     needs_all = spec.has_own_volumes or spec.stable_names
     return replace(spec, autoscale=None, replicas=spec.replicas if needs_all else min(spec.replicas, 1))
 

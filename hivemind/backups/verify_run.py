@@ -1,6 +1,7 @@
-"""One restore test: restores a recovery point as a clone, waits for its services, and checks its databases.
+"""Runs one restore test: restores a backup as a cloned stack, and checks its services and databases.
 
-What the clone does not need is read back afterwards. Without room or budget for a clone, so is the data.
+Backup objects that the clone does not need are verified afterwards by reading them. If there is not enough capacity or
+download budget for a clone, the data is verified in the same way.
 """
 
 from __future__ import annotations
@@ -44,11 +45,14 @@ _WATCH_S = 2.0
 _FIRST_UPLOAD_S = 60.0
 _LONGEST_S = 86_400.0
 _LONGEST_START_S = 1800.0
-"""A migration has no deadline of its own, and may wait for the internet for ever."""
+"""The timeout for the clone's services to start.
+
+A migration has no deadline of its own, and may wait forever for internet access.
+"""
 
 
 class VerifyRun:
-    """The caller deletes the clone afterwards."""
+    """One restore test, which restores into `clone`. The caller must delete the clone afterwards."""
 
     def __init__(
         self,
@@ -67,12 +71,16 @@ class VerifyRun:
         self._clone = clone
 
     async def run(self, wanted: str | None, limit_bytes: int | None) -> RestoreTestResult:
-        """`wanted` selects the point, and `limit_bytes` is how much may be downloaded."""
+        """Run the test and return its result.
+
+        `wanted` selects the recovery point, and `limit_bytes` is the download budget.
+        """
         try:
             found = await read_point(make_system_call(self._services, self._clone.source), self._clone.source, wanted)
         except ApiError as error:
             return _judge_error(error, wanted)
-        # Whoever has requested it, a test runs on the current owner's nodes, and that owner sees its messages.
+        # Regardless of who requested it, a test runs on the nodes of the namespace's current owner, who also sees its
+        # messages.
         if not has_same_owner(self._fsm.state, found.point):
             advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
             return RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
@@ -87,7 +95,7 @@ class VerifyRun:
         return replace(result, point=found.point.id)
 
     async def _test(self, found: FoundPoint, limit_bytes: int | None) -> RestoreTestResult:
-        # A repository of its own has no cached manifests. `read_rest` reads the index files past the cache.
+        # Open a fresh repository, so that no manifests are cached. `read_rest` bypasses the cache for the index files.
         deps = self._deps
         repository = Repositories(lambda: self._fsm.state, deps.unseal, deps.urls, deps.backup_cache).open()
         reader, stack = ReadBack(repository, found.point), self._clone.source
@@ -133,7 +141,7 @@ class VerifyRun:
         return policy is None or policy.uploads.stored_at_s is not None or bool(policy.uploads.error)
 
     async def _begin(self, found: FoundPoint) -> str:
-        """Start the restore. Returns why it has only the data; "" if it starts the stack."""
+        """Start the restore. Return why only the data is restored, or "" if the stack's services are started too."""
         needs = Needs(sum(each.size_bytes for each in found.volumes), await self._measure_production())
         call = make_system_call(self._services, self._clone.namespace)
         contents, obstacle = await trio.to_thread.run_sync(
@@ -158,7 +166,7 @@ class VerifyRun:
             try:
                 used[name] = (await self._deps.containers.stats(task)).memory_bytes
             except GatewayError:
-                continue  # Its declared resources count instead.
+                continue  # Its declared resources are used instead.
         return used
 
     async def _judge_while_safe(self, obstacle: str) -> RestoreTestResult:
@@ -190,7 +198,10 @@ class VerifyRun:
         return ""
 
     async def _wait(self) -> Restore | None:
-        """Return the restore when it has ended, or its services have had enough time; None if it was deleted."""
+        """Wait for the restore to finish, or for its services to time out, and return its row.
+
+        Returns None if the restore was deleted.
+        """
         while (row := find_newest_restore(self._fsm.state, self._clone.namespace)) and not row.status.is_final:
             with trio.move_on_after(_LONGEST_START_S) as patience:
                 while self._fsm.state.restores.get(row.id) == row:
@@ -209,7 +220,7 @@ class VerifyRun:
             gaps.append(f"not started without outbound traffic: {row.message}")
         for volume in row.volumes:
             key = find_volume_key(self._fsm.state, row.stack, volume.name)
-            # Loading a dump has already read all of it.
+            # Loading a dump has already read all of its data.
             dump = None if volume.source == "dump" else find_dump(self._fsm.state, key)
             if dump is None or dump.app is None or dump.preset is None:
                 continue
@@ -223,7 +234,11 @@ class VerifyRun:
         return RestoreTestResult("data_verified" if gaps else "passed", "; ".join(gaps), has_failed_start=has_failed)
 
     def _has_failed_database(self, row: Restore) -> bool:
-        """Any other service may fail because it needs the internet. A failure without replicas found no node."""
+        """Return whether a database failed to start.
+
+        Other services do not count, because they may fail for lack of internet access. A failure without replicas does
+        not count either: it means that no node was found.
+        """
         apps = (find_row(self._fsm.state, "apps", row.stack, each.name) for each in row.failures if each.replicas)
         return any(app is not None and is_database(app.spec) for app in apps)
 

@@ -1,4 +1,4 @@
-"""The cluster's accounts at ACME servers. Their private keys are sealed in the replicated state."""
+"""Manages the cluster's accounts at ACME servers. Their private keys are encrypted in the replicated state."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ log = structlog.get_logger()
 
 _REQUEST_TIMEOUT_S = 20.0
 _REPLACEMENT_INTERVAL_S = 3600.0
-"""Between two new accounts in place of lost ones: servers limit their number."""
+"""The minimum interval between replacing lost accounts, because servers rate-limit new accounts."""
 
 
 class Sources(Struct, frozen=True, kw_only=True):
-    """What users have stored for ACME servers.
+    """Accessors for the secrets, config files and CA that issuing a certificate may need.
 
     Attributes:
-        secret, config_file: return the contents of a secret or a config file. Raise LookupError.
-        ca: the cluster's own CA. Raises CertificateInvalid.
+        secret, config_file: return the contents of the named secret or config file. They raise LookupError.
+        ca: returns the cluster's own CA. Raises CertificateInvalid.
     """
 
     secret: Callable[[str], bytes]
@@ -49,7 +49,10 @@ class Sources(Struct, frozen=True, kw_only=True):
     def text(
         self, settings: DomainSettings, field: Literal["acme_ca", "acme_secret", "dns_secret", "dns_provider_secret"]
     ) -> str:
-        """The secret or config file that a setting names; "" if it names none. Raises AcmeError."""
+        """Return the text of the secret or config file that a setting names, or "" if it names none.
+
+        Raises AcmeError if it is missing or is not text.
+        """
         name, read = getattr(settings, field), self.config_file if field == "acme_ca" else self.secret
         try:
             return read(name).decode() if name else ""
@@ -59,7 +62,7 @@ class Sources(Struct, frozen=True, kw_only=True):
 
 
 class Accounts:
-    """`record`: has the cluster store an account."""
+    """Registers and loads ACME accounts. `record` stores an account in the replicated state."""
 
     def __init__(
         self,
@@ -74,12 +77,12 @@ class Accounts:
         self._record = record
         self._registering = trio.Lock()
         self._unrecorded: dict[str, ec.EllipticCurvePrivateKey] = {}
-        """By directory, the keys of accounts that may exist although the cluster has not stored them."""
+        """The keys of accounts that may exist at the server but are not stored yet, by directory URL."""
         self._replaced_at = -math.inf
 
     @asynccontextmanager
     async def client(self, settings: DomainSettings) -> AsyncIterator[AcmeClient]:
-        """A client of the server that `settings` name, with an account. Raises AcmeError."""
+        """Yield a client for the ACME server in `settings`, registering an account if needed. Raises AcmeError."""
         directory = settings.directory
         authorities = self._sources.text(settings, "acme_ca")
         try:
@@ -100,9 +103,9 @@ class Accounts:
             yield client
 
     async def replace_if_lost(self, client: AcmeClient, settings: DomainSettings, error: AcmeError) -> bool:
-        """Register a new account if `error` came because the server has forgotten or deactivated the one of `client`.
+        """Register a new account if `error` means that the server has forgotten or deactivated the current one.
 
-        Returns whether the cluster has another account now, which the next client gets. Raises AcmeError.
+        Returns whether the cluster now has a different account, which the next client will use. Raises AcmeError.
         """
         if error.kind not in ACCOUNT_ERRORS:
             return False
@@ -131,7 +134,9 @@ class Accounts:
             await self._store(client, settings)
 
     def _choose_new_key(self, directory: str) -> ec.EllipticCurvePrivateKey:
-        """Return the same key until its account is stored, so that repeated attempts create one account."""
+        """Return the key for a new account. It stays the same until the account is stored, so retries create no
+        duplicate.
+        """
         return self._unrecorded.setdefault(directory, ec.generate_private_key(ec.SECP256R1()))
 
     async def _register(self, client: AcmeClient, settings: DomainSettings) -> None:
@@ -153,8 +158,10 @@ class Accounts:
         await self._record(RecordAcmeAccount(row=row, data_key=value.data_key))
 
     def opened(self, value: bytes, data_key: str, bound_to: bytes) -> ec.EllipticCurvePrivateKey | None:
-        """A sealed key of an account or an order. None if this cluster cannot open it, as after the restoration of
-        another's backup."""
+        """Decrypt the private key of an account or an order.
+
+        Returns None if this cluster cannot decrypt it, for example after restoring another cluster's backup.
+        """
         try:
             key = self._keys.open(self._fsm.state, value, data_key, bound_to)
         except CryptoError:
@@ -166,10 +173,12 @@ class Accounts:
 
 @lru_cache(maxsize=1)
 def _context(authorities: str) -> ssl.SSLContext:
-    """Trusts the CAs of this machine, and those in the PEM text `authorities`. To make it takes 20 ms of CPU.
+    """Return a TLS context that trusts this machine's CAs and those in the PEM text `authorities`.
+
+    The result is cached, because creating a context takes 20 ms of CPU.
 
     Raises:
-        pem.Unusable, ssl.SSLError: `authorities` are not certificates.
+        pem.Unusable, ssl.SSLError: `authorities` does not contain valid certificates.
     """
     context = make_client_context()
     for one in pem.certificates_in(authorities) if authorities else ():

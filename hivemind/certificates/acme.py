@@ -1,6 +1,7 @@
-"""A client for ACME servers (RFC 8555): signed requests, their errors, and the objects of the server.
+"""An ACME (RFC 8555) client: signed requests, error handling, and the protocol's resource types.
 
-It keeps no state but the nonces: orders and accounts are URLs, which another node can go on with.
+The client keeps no state except nonces. Orders and accounts are identified by URLs, so another node can continue with
+them.
 """
 
 from __future__ import annotations
@@ -27,28 +28,29 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_a
 
 _ERROR = "urn:ietf:params:acme:error:"
 _NONCE_ATTEMPTS = 20
-"""Servers may refuse good nonces. Some refuse many when they are busy."""
+"""How often to retry after a bad nonce. Servers may reject valid nonces, and some reject many when busy."""
 _AWAY_PAUSES_S = (0.5, 2.0)
-"""Between the attempts of a request that the server did not answer."""
+"""The delays between retries of a request that got no response or a server error."""
 _LONGEST_AWAY_S = 10.0
-"""A server that asks for a longer pause ends the attempt."""
+"""The longest Retry-After to wait for within a request. A longer one fails the request."""
 _LONGEST_POLL_S = 5.0
 _LONGEST_PAUSE_S = 14 * 86_400.0
-"""The longest Retry-After that is believed. The limits of Let's Encrypt span a week."""
+"""The cap on Retry-After values. The rate limits of Let's Encrypt span a week."""
 _NUMBER_BYTES = 32
-"""Of a number in a signature by a P-256 key."""
+"""The size of a P-256 integer, as used in signatures and public keys."""
 ACCOUNT_ERRORS = ("accountDoesNotExist", "unauthorized")
-"""The kinds of errors that may mean that the account is gone."""
+"""The ACME error types that may mean that the account no longer exists."""
 T = TypeVar("T")
 
 
 class AcmeError(Exception):
-    """Why the server has not done what was asked, in its own words if it has any. Never contains a key.
+    """An ACME request failed. The message is the server's own if it sent one, and never contains a key.
 
     Attributes:
-        kind: as in RFC 8555, section 6.7, without the prefix: `rateLimited`; "" if the server did not say.
-        retry_after_s: the pause that the server asks for.
-        is_final: whether the server has refused for good, so that the order cannot go on.
+        kind: the error type from RFC 8555, section 6.7, without its prefix, such as `rateLimited`. Empty if the server
+            sent none.
+        retry_after_s: the delay that the server requested before a retry.
+        is_final: whether the failure is permanent, so that the order cannot continue.
     """
 
     def __init__(self, message: str, kind: str = "", retry_after_s: float = 0.0, *, is_final: bool = False) -> None:
@@ -59,15 +61,15 @@ class AcmeError(Exception):
 
 
 class AcmeAway(AcmeError):
-    """The server does not answer, or not in time. The order stays valid."""
+    """A temporary failure: the server did not respond, or not in time. The order stays valid."""
 
 
 class AcmeUnreachable(AcmeAway):
-    """No request reaches the server."""
+    """The ACME server cannot be reached at all."""
 
 
 class Problem(Struct, frozen=True):
-    """An error of the server (RFC 7807)."""
+    """An error document from the server (RFC 7807)."""
 
     type: str = ""
     detail: str = ""
@@ -83,13 +85,13 @@ class Problem(Struct, frozen=True):
 
 
 class DirectoryMeta(Struct, frozen=True):
-    """`profiles`: the kinds of certificates that an order may ask for, with their descriptions."""
+    """The metadata of an ACME directory. `profiles` describes the certificate profiles that an order may request."""
 
     profiles: dict[str, Any] = {}
 
 
 class Directory(Struct, frozen=True, rename="camel"):
-    """`renewal_info`: "" if the server does not say when to renew certificates."""
+    """An ACME directory, which lists the server's endpoints. `renewal_info` is "" if it gives no renewal advice."""
 
     new_nonce: str
     new_account: str
@@ -99,7 +101,7 @@ class Directory(Struct, frozen=True, rename="camel"):
 
 
 class Account(Struct, frozen=True):
-    """`status`: valid, deactivated or revoked."""
+    """An ACME account. `status` is valid, deactivated or revoked."""
 
     status: str = "valid"
 
@@ -110,13 +112,13 @@ class Window(Struct, frozen=True):
 
 
 class RenewalInfo(Struct, frozen=True, rename="camel"):
-    """When the server wants a certificate to be renewed (RFC 9773): early if it has to revoke it."""
+    """The server's suggested renewal window for a certificate (RFC 9773). It is moved earlier before a revocation."""
 
     suggested_window: Window
 
 
 class Order(Struct, frozen=True):
-    """`status`: pending, ready, processing, valid or invalid."""
+    """An ACME order. `status` is pending, ready, processing, valid or invalid."""
 
     status: str
     authorizations: tuple[str, ...]
@@ -138,7 +140,7 @@ class Identifier(Struct, frozen=True):
 
 
 class Authorization(Struct, frozen=True):
-    """`status`: pending, valid, invalid, deactivated, expired or revoked."""
+    """An ACME authorization. `status` is pending, valid, invalid, deactivated, expired or revoked."""
 
     status: str
     identifier: Identifier
@@ -151,7 +153,7 @@ class Authorization(Struct, frozen=True):
 
     @property
     def is_stalled(self) -> bool:
-        """Whether a challenge has failed, and is only tried again on request, as at step-ca."""
+        """Whether a challenge has failed but is still pending, and is retried only on request, as at step-ca."""
         return any(one.status == "pending" and one.error is not None for one in self.challenges)
 
 
@@ -159,7 +161,7 @@ Pending = TypeVar("Pending", Order, Authorization)
 
 
 class ExternalAccount(Struct, frozen=True):
-    """The user's account at a CA that does not take everybody. `key` is never shown."""
+    """The credentials for external account binding (EAB), which some CAs require. `key` is never shown."""
 
     id: str
     key: bytes
@@ -169,7 +171,7 @@ class ExternalAccount(Struct, frozen=True):
 
     @classmethod
     def read(cls, text: str) -> ExternalAccount:
-        """From `KEY_ID:HMAC_KEY`, whose second part is in base64, as CAs show it. Raises AcmeError."""
+        """Parse `KEY_ID:HMAC_KEY`, where the key is in base64, as CAs display it. Raises AcmeError."""
         account, _, key = text.strip().partition(":")
         try:
             data = base64.b64decode(key.strip().replace("-", "+").replace("_", "/") + "==")
@@ -181,13 +183,13 @@ class ExternalAccount(Struct, frozen=True):
 
 
 class AcmeClient:
-    """Talks to an ACME server.
+    """A client for one ACME server and account.
 
     Args:
-        http: with the CAs that the server's certificate may have.
-        directory: URL of the server's directory.
-        key: of the account.
-        account: its URL; "" before `register`.
+        http: an HTTP client that trusts the CA of the server's certificate.
+        directory: the URL of the server's directory.
+        key: the account's private key.
+        account: the account's URL, or "" before `register`.
     """
 
     def __init__(
@@ -201,7 +203,7 @@ class AcmeClient:
         self.account = account
 
     async def register(self, email: str, external: ExternalAccount | None) -> str:
-        """Creates the account, or finds the one that has the key already. Returns its URL."""
+        """Create the account, or find the existing account with the same key. Return its URL."""
         directory = await self._find()
         body: dict[str, Any] = {"termsOfServiceAgreed": True, "contact": _contact(email)}
         if external is not None:
@@ -214,7 +216,9 @@ class AcmeClient:
         await self._post(self.account, {"contact": _contact(email)})
 
     async def has_lost_account(self) -> bool:
-        """Return whether the server has forgotten or deactivated the account. One that it has revoked is not lost."""
+        """Return whether the server has forgotten or deactivated the account. A revoked account does not count as
+        lost.
+        """
         try:
             return (await self.get(self.account, Account)).status == "deactivated"
         except AcmeError as error:
@@ -224,7 +228,10 @@ class AcmeClient:
             return "revoked" not in str(error)
 
     async def order(self, domain: str, replaced: str = "", profile: str = "") -> tuple[str, Order]:
-        """A new order, and its URL. `replaced`: the certificate that it renews, as `renewal_name` names it."""
+        """Place a new order for `domain`. Return its URL and the order.
+
+        `replaced` identifies the certificate being renewed, as returned by `renewal_name`.
+        """
         directory = await self._find()
         kind = "ip" if is_address(domain) else "dns"
         body: dict[str, Any] = {"identifiers": [{"type": kind, "value": domain}]}
@@ -239,7 +246,7 @@ class AcmeClient:
             try:
                 answer = await self._post(directory.new_order, {**body, "replaces": replaced})
             except AcmeError as error:
-                # It may be another server's, or renewed already.
+                # The replaced certificate may be from another server, or already renewed. Order without it.
                 if error.kind not in ("malformed", "alreadyReplaced", "unauthorized"):
                     raise
             else:
@@ -248,7 +255,7 @@ class AcmeClient:
         return self._location(answer), self._decoded(answer, Order)
 
     async def renewal_window(self, certificate: str) -> Window | None:
-        """When to renew the certificate that `renewal_name` names. None if the server does not say."""
+        """Return the suggested renewal window for a certificate ID from `renewal_name`, or None if there is none."""
         directory = await self._find()
         if not directory.renewal_info:
             return None
@@ -262,27 +269,29 @@ class AcmeClient:
         return self._decoded(await self._post(url, None), kind)
 
     async def begin(self, challenge: Challenge) -> None:
-        """Tells the server that the answer to `challenge` can be found."""
+        """Tell the server that `challenge` is ready to be validated."""
         await self._post(challenge.url, {})
 
     async def finalize(self, order: Order, request: bytes) -> None:
-        """`request`: for the certificate, as DER."""
+        """Finalize `order`. `request` is the certificate signing request, in DER."""
         try:
             await self._post(order.finalize, {"csr": _text(request)})
         except AcmeError as error:
-            # The request was repeated because its first answer was lost. The order's status tells the result.
+            # `orderNotReady` means that the request was retried after its first response was lost. The order's status
+            # has the result.
             if error.kind != "orderNotReady":
                 raise
 
     async def certificate(self, url: str) -> str:
-        """The chain in PEM."""
+        """Download the certificate chain, in PEM."""
         return (await self._post(url, None)).text
 
     async def settled(self, url: str, kind: type[Pending], *, unsettled: tuple[str, ...], timeout_s: float) -> Pending:
-        """Return the object at `url` as soon as its status is none of `unsettled`.
+        """Poll the order or authorization at `url` until its status is not in `unsettled`, and return it.
 
         Raises:
-            AcmeAway: after `timeout_s`, or if the server waits to be asked again. It has the server's last error.
+            AcmeAway: after `timeout_s`, or if a failed challenge is waiting for a retry request. It includes the
+                server's last error.
         """
         pause_s, found = 0.25, None
         with trio.move_on_after(timeout_s):
@@ -300,13 +309,13 @@ class AcmeClient:
         raise AcmeAway(f"{self.host}: validation timed out after {timeout_s:g} s")
 
     def answer_to(self, token: str) -> str:
-        """The key authorization that proves that `token` has reached the owner of the account."""
+        """Return the key authorization for a challenge `token`, which proves control of the account key."""
         thumbprint = hashlib.sha256(msgspec.json.encode(dict(sorted(self.jwk.items())))).digest()
         return f"{token}.{_text(thumbprint)}"
 
     @property
     def host(self) -> str:
-        """The server's name, for messages."""
+        """The server's hostname, for messages."""
         return urlsplit(self.directory).hostname or self.directory
 
     # -- requests
@@ -320,7 +329,11 @@ class AcmeClient:
         return self._places
 
     async def _post(self, url: str, body: Mapping[str, Any] | None, *, identify: bool = False) -> httpx2.Response:
-        """`body`: None to read the object at `url`. `identify`: by the key instead of the account's URL."""
+        """Send a signed POST, retrying on bad nonces.
+
+        A `body` of None reads the object at `url` (POST-as-GET). With `identify`, the request identifies the account by
+        its public key instead of its URL.
+        """
         payload = b"" if body is None else msgspec.json.encode(body)
         for _ in range(_NONCE_ATTEMPTS):
             header: dict[str, Any] = {"alg": "ES256", "nonce": await self._nonce(), "url": url}
@@ -348,7 +361,9 @@ class AcmeClient:
             self._nonces.append(nonce)
 
     async def _sent(self, method: str, url: str, **options: Any) -> httpx2.Response:
-        """Raises AcmeUnreachable if the server does not answer several times."""
+        """Send an HTTP request, retrying on connection and server errors. Raises AcmeUnreachable if all attempts
+        fail.
+        """
         for pause_s in (*_AWAY_PAUSES_S, None):
             try:
                 answer = await self._http.request(method, url, **options)
@@ -365,7 +380,7 @@ class AcmeClient:
 
     def _error(self, answer: httpx2.Response) -> AcmeError:
         kind, pause_s = _problem(answer).kind, parse_retry_after_s(answer)
-        # An error without a kind may be a proxy's.
+        # An error without an ACME type may come from a proxy, so it is not final.
         is_final = answer.status_code == 404 or (bool(kind) and answer.status_code != 429)
         return AcmeError(f"{self.host}: {_reason(answer)}", kind, pause_s, is_final=is_final)
 
@@ -384,7 +399,7 @@ class AcmeClient:
 
     @property
     def jwk(self) -> dict[str, str]:
-        """The account's public key."""
+        """The account's public key, as a JSON Web Key."""
         numbers = self.key.public_key().public_numbers()
         x, y = (number.to_bytes(_NUMBER_BYTES, "big") for number in (numbers.x, numbers.y))
         return {"kty": "EC", "crv": "P-256", "x": _text(x), "y": _text(y)}
@@ -402,7 +417,7 @@ class AcmeClient:
 
 
 def renewal_name(certificate: x509.Certificate) -> str:
-    """The name of a certificate at its ACME server (RFC 9773, section 4.1); "" if it has none."""
+    """Return a certificate's ID for ACME renewal information (RFC 9773, section 4.1), or "" if it has none."""
     try:
         issuer = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
     except x509.ExtensionNotFound:
@@ -426,7 +441,7 @@ def _problem(answer: httpx2.Response) -> Problem:
 
 
 def _reason(answer: httpx2.Response) -> str:
-    """In the words of the server, if it has any."""
+    """Describe an error response, using the server's own message if there is one."""
     return str(_problem(answer)) or f"it responded with {answer.status_code}"
 
 

@@ -1,4 +1,4 @@
-"""Which certificates the leader has to obtain or renew, and when. Pure."""
+"""Decides which TLS certificates the leader must obtain or renew, and when."""
 
 from __future__ import annotations
 
@@ -25,22 +25,23 @@ from runtime.supervision.containment import leave_out_failing
 
 _SECTION = "domains."
 _ADDRESS_PROFILE = "shortlived"
-"""The only profile in which Let's Encrypt signs addresses."""
+"""The only profile in which Let's Encrypt issues certificates for IP addresses."""
 _NEVER = float("inf")
 _AHEAD_S = 60.0
-"""A time that is further in the future is from a clock that was wrong."""
+"""The tolerance for future timestamps. A time further ahead than this came from a wrong clock."""
 
 
 _Command = RequestCertificate | DeleteCertificate | RaiseAlert | ResolveAlert
 
 
 class Agenda(Struct, frozen=True, kw_only=True):
-    """The leader's next work on certificates.
+    """The leader's pending work on certificates.
 
     Attributes:
-        commands: for certificates that routes want newly, for expired ones that none wants any more, and for alerts.
-        due: the keys of the certificates that need work now.
-        next_s: when the next one becomes due, in Unix seconds.
+        commands: Raft commands that request certificates for new routes, delete expired certificates that no route
+            needs, and raise or resolve alerts.
+        due: the keys of the certificates to obtain or renew now.
+        next_s: the Unix time at which more work becomes due.
     """
 
     commands: Sequence[_Command]
@@ -49,12 +50,15 @@ class Agenda(Struct, frozen=True, kw_only=True):
 
 
 def list_inputs(state: State) -> tuple[object, ...]:
-    """Return the parts of the state after whose change the agenda may differ; compare them by identity."""
+    """Return the parts of the state on which the certificate plan depends. Compare them by identity."""
     return state.certificates, state.list_terms(lookups.APPS_BY_TLS), state.settings, state.acme_accounts, state.cluster
 
 
 def agenda(state: State, now_s: float) -> Agenda:
-    """Plan for all domains, except those that cause an unexpected error. `now_s` is Unix time."""
+    """Plan the certificate work for all domains, skipping any domain that causes an unexpected error.
+
+    `now_s` is Unix time.
+    """
 
     def plan_for(domains: Sequence[str]) -> Agenda:
         if len(domains) == len(state.apps_by_domain):
@@ -78,7 +82,8 @@ def _plan(state: State, now_s: float) -> Agenda:
             times[key] = _due_s(state, state.certificates[key], settings, changed_s, now_s)
     for key, row in sorted(state.certificates.items()):
         if row.source != "uploaded" and key not in times:
-            # It is kept while it is valid, because apps may return, and CAs limit the number of new ones.
+            # Keep an unused certificate until it expires, because its app may return, and CAs rate-limit new
+            # certificates.
             end_s = 0.0 if row.issued is None else row.issued.not_after_s
             if end_s <= now_s:
                 commands.append(DeleteCertificate(key))
@@ -89,7 +94,10 @@ def _plan(state: State, now_s: float) -> Agenda:
 
 
 def source_of(domain: str, settings: DomainSettings) -> Source:
-    """Who signs the certificate of `domain`. An ACME server of one's own may sign for any name."""
+    """Return who should issue the certificate of `domain`: an ACME server, or the cluster's own CA.
+
+    A custom ACME server may issue certificates for any name, including private ones.
+    """
     if settings.acme_directory == OWN_CA:
         return "cluster"
     if settings.acme_profile == _ADDRESS_PROFILE and is_public_address(domain):
@@ -106,20 +114,24 @@ def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: 
     if row.issued is None or row.order is not None or row.renewal_asked:
         return 0.0
     if source_of(short(row.name), settings) == "cluster":
-        # If another CA's certificate begins later, it is rather this clock that is wrong.
+        # Reissue the cluster's own certificate if it is not valid yet. For another CA's, the local clock is more likely
+        # wrong.
         return 0.0 if row.source == "cluster" and row.issued.is_early(now_s) else row.issued.renewal_s
     if row.source == "cluster":
         return 0.0
-    # A trial with a staging server must not take trusted certificates away.
+    # Trying out a staging server must not replace trusted certificates.
     if is_from_another_server(state, row, settings.directory) and not is_staging(settings.directory):
         return 0.0
     if row.updated_at_s > now_s + _AHEAD_S:
-        return row.issued.renewal_s  # It was stamped by a clock that was ahead.
+        return row.issued.renewal_s  # Its timestamp came from a clock that was ahead.
     return max(row.issued.renewal_s, compute_earliest_renewal_s(row))
 
 
 def _changed_s(state: State) -> float:
-    """Return when the settings of domains were set last, if their change does not itself end pauses after failures."""
+    """Return when the domain settings last changed, which cancels the backoff from earlier failures.
+
+    Returns 0 at feature levels where changing the settings resets the backoff directly.
+    """
     if state.feature_level >= CERTIFICATE_DIRECTORIES:
         return 0.0
     return max((one.set_at_s for key, one in state.settings.items() if key.startswith(_SECTION)), default=0.0)

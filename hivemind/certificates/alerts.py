@@ -1,4 +1,4 @@
-"""Alerts about domains without a certificate, and about certificates that expire soon. Pure."""
+"""Plans the alerts about domains without a certificate, and about certificates that expire soon."""
 
 from __future__ import annotations
 
@@ -14,21 +14,24 @@ from consensus.queries.certificates import CertificateChoice, list_used_keys
 from consensus.store.state import State
 
 UPLOADED_S = 14 * 86_400.0
-"""How long before their end uploaded certificates raise an alert, if they live long enough."""
+"""How long before its expiry an uploaded certificate raises an alert, capped at a sixth of its lifetime."""
 _KIND = AlertKind.CERTIFICATE_PROBLEM
 _PATIENCE = 2
-"""The failure from which a domain without a certificate raises an alert: new DNS records need a moment."""
+"""The number of failed attempts before a missing certificate raises an alert. New DNS records take a moment."""
 
 
 def plan(state: State, choice: CertificateChoice, now_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Raise, update and resolve the alerts about all certificates that routes use. `now_s`: Unix time."""
+    """Yield the commands that raise, update and resolve the alerts about the certificates that routes use.
+
+    `now_s` is Unix time.
+    """
     rows = (state.certificates[key] for key in list_used_keys(state, choice) if key in state.certificates)
     problems = {(_KIND, row.name): problem for row in rows if (problem := _problem(row, now_s)) is not None}
     return match_alerts(state, [_KIND], problems, now_s)
 
 
 def next_s(rows: Iterable[Certificate], now_s: float) -> float:
-    """When an alert may become due without a change of the state, in Unix seconds."""
+    """Return the next Unix time at which an alert may become due without any change of the state."""
     times = (at_s for row in rows if row.issued is not None for at_s in (_warned_s(row), row.issued.not_after_s))
     return min((at_s for at_s in times if at_s > now_s), default=float("inf"))
 
@@ -48,7 +51,10 @@ def _problem(row: Certificate, now_s: float) -> Problem | None:
 
 
 def _warned_s(row: Certificate) -> float:
-    """From when on the end of a certificate raises an alert. Those of the cluster should be renewed by then."""
+    """Return the Unix time from which a certificate's upcoming expiry raises an alert.
+
+    Automatically managed certificates should have been renewed by then.
+    """
     issued = row.issued
     assert issued is not None
     sixth_s = (issued.not_after_s - issued.not_before_s) / 6

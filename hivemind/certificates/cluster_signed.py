@@ -1,7 +1,8 @@
-"""Certificates that the cluster's own CA signs.
+"""Issues server certificates with the cluster's own CA.
 
-The peer channel does not accept them: that requires a certificate with a URI of node and cluster. Clients that pin the
-CA accept only those for `API_NAME`, which is no valid domain of an app.
+These certificates cannot be used to impersonate a node: the peer channel requires a certificate with a URI that names
+the node and the cluster. Clients that pin the CA accept only certificates for `API_NAME`, which is not a valid domain
+for an app.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def signed(
     *,
     clock_skew: timedelta = CLOCK_SKEW,
 ) -> x509.Certificate:
-    """A server certificate for `names`, which are domains and addresses."""
+    """Issue a server certificate for `names`, which may be domains and IP addresses."""
     issuer = x509.load_pem_x509_certificate(ca.certificate_pem.encode())
     signer = serialization.load_pem_private_key(ca.key_pem.encode(), password=None)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
@@ -52,7 +53,7 @@ def signed(
 
 
 def general_name(name: str) -> x509.GeneralName:
-    """A domain or an address, as certificates have it."""
+    """Convert a domain or an IP address to an X.509 subject alternative name."""
     try:
         return x509.IPAddress(ip_address(name))
     except ValueError:

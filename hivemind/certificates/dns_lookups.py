@@ -1,4 +1,4 @@
-"""Finds where the DNS record of a challenge belongs, and waits until the name servers have it."""
+"""DNS lookups for ACME DNS-01 challenges: finds where the TXT record belongs, and awaits propagation."""
 
 from __future__ import annotations
 
@@ -19,9 +19,12 @@ if TYPE_CHECKING:
 log = structlog.get_logger()
 
 LONGEST_WAIT_S = 900.0
-"""For a name server that answers without the record. Some providers publish changes only every few minutes."""
+"""The timeout for a name server that responds but lacks the record.
+
+Some providers publish changes only every few minutes.
+"""
 BLIND_WAIT_S = 30.0
-"""For name servers that cannot be found or reached."""
+"""How long to wait for propagation if the name servers cannot be found or reached."""
 PORT = 53
 _ANSWER_S = 2.0
 _PAUSE_S = 2.0
@@ -30,26 +33,29 @@ _ERRORS = (dns.exception.DNSException, OSError)
 
 
 def name_record(domain: str) -> str:
-    """Return the name at which ACME servers look for the proof of `domain`, with its final dot."""
+    """Return the DNS name of the challenge record for `domain`, with a trailing dot."""
     return f"_acme-challenge.{domain}."
 
 
 async def _import_resolver() -> None:
-    """Add the modules of resolvers to `dns`. They take a MiB, and most nodes never prove a domain by DNS."""
+    """Lazily import dnspython's resolver modules. They take a MiB, and most nodes never use DNS-01 challenges."""
     await trio.to_thread.run_sync(import_module, "dns.asyncresolver")
     import_module("dns.nameserver")
 
 
 class DnsLookups:
-    """Asks the DNS. `resolvers` are addresses with ports; without any, the resolvers of this machine are asked."""
+    """Performs the DNS lookups for challenges.
+
+    `resolvers` has (address, port) pairs. If it is empty, this machine's resolvers are used.
+    """
 
     def __init__(self, resolvers: Sequence[tuple[str, int]]) -> None:
         self.resolvers = resolvers
 
     async def follow_aliases(self, name: str) -> str:
-        """Return the name to which the CNAME records of `name` lead; `name` itself if it has none.
+        """Follow the CNAME chain from `name` and return its target, or `name` itself if it has no CNAME.
 
-        A CNAME that comes from a wildcard does not count: it ends as soon as `name` has a record of its own.
+        A CNAME that comes from a wildcard is ignored, because it stops applying as soon as `name` has its own record.
         """
         await _import_resolver()
         for _ in range(_MOST_ALIASES):
@@ -60,9 +66,9 @@ class DnsLookups:
         return name
 
     async def wait_for_record(self, name: str, value: str) -> None:
-        """Wait until all name servers of the zone have the TXT record, or for `LONGEST_WAIT_S`.
+        """Wait until all of the zone's name servers have the TXT record, for at most `LONGEST_WAIT_S`.
 
-        They are asked directly, because resolvers remember that there was no record.
+        The name servers are queried directly, because resolvers cache the absence of a record.
         """
         await _import_resolver()
         with trio.move_on_after(LONGEST_WAIT_S):
@@ -98,7 +104,7 @@ class DnsLookups:
         return next(iter(await self._find(name, "CNAME")), None)
 
     async def _find(self, name: str, kind: str) -> list[str]:
-        """Return the records of this kind as text; none if the resolvers fail, too."""
+        """Return the records of type `kind` as text. The list is also empty if the lookup fails."""
         try:
             return [record.to_text() for record in await self._make_resolver().resolve(name, kind)]
         except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
@@ -108,7 +114,7 @@ class DnsLookups:
             return []
 
     def _make_resolver(self) -> dns.asyncresolver.Resolver:
-        """Raises DNSException if this machine has no resolvers."""
+        """Create a DNS resolver. Raises DNSException if this machine has no resolvers configured."""
         return _make_resolver_at(self.resolvers) if self.resolvers else dns.asyncresolver.Resolver()
 
 
@@ -119,7 +125,7 @@ def _make_resolver_at(servers: Sequence[tuple[str, int]]) -> dns.asyncresolver.R
 
 
 async def _ask_for_values(address: str, name: str) -> list[bytes] | None:
-    """Return the values of the TXT records that the server at `address` has; None if it does not answer."""
+    """Query the name server at `address` for TXT records. Return their values, or None if it does not respond."""
     try:
         found = await _make_resolver_at([(address, PORT)]).resolve(name, "TXT", lifetime=_ANSWER_S)
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):

@@ -1,6 +1,6 @@
-"""DNS records that prove to an ACME server whom a domain belongs to. A hook of the user sets them.
+"""Sets the TXT records of ACME DNS-01 challenges through a user-provided webhook.
 
-It has the interface of lego's provider `httpreq`: POST to `/present` and `/cleanup` with `fqdn` and `value`.
+The webhook has the interface of lego's provider `httpreq`: POST to `/present` and `/cleanup` with `fqdn` and `value`.
 """
 
 from __future__ import annotations
@@ -28,10 +28,13 @@ TIMEOUT_S = 30.0
 
 
 class DnsRecords(Protocol):
-    """Sets the DNS records of challenges."""
+    """The interface for setting the TXT records of DNS-01 challenges."""
 
     def record(self, domain: str, answer: str) -> AbstractAsyncContextManager[None]:
-        """Give `domain` the record for the key authorization `answer` while the context is open. Raises AcmeError."""
+        """Publish the challenge record of `domain` for as long as the context is open. Raises AcmeError.
+
+        `answer` is the key authorization.
+        """
 
 
 def compute_record_value(answer: str) -> str:
@@ -40,11 +43,11 @@ def compute_record_value(answer: str) -> str:
 
 
 class DnsHook:
-    """Has a webhook set the DNS records of challenges.
+    """Sets the TXT records of DNS-01 challenges by calling a webhook.
 
     Args:
-        url: of the hook.
-        login: `user:password` or a token, or None.
+        url: the webhook's base URL.
+        login: the webhook's credentials, as `user:password` or a token, or None.
     """
 
     def __init__(self, url: str, login: bytes | None, lookups: DnsLookups) -> None:
@@ -54,7 +57,7 @@ class DnsHook:
 
     @asynccontextmanager
     async def record(self, domain: str, answer: str) -> AsyncIterator[None]:
-        """`domain` has the record for `answer` while the context is open. Raises AcmeAway."""
+        """Publish the challenge record of `domain` for as long as the context is open. Raises AcmeAway."""
         name = await self._lookups.follow_aliases(name_record(domain))
         body = {"fqdn": name, "value": compute_record_value(answer)}
         await self._ask("present", body)

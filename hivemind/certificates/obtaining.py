@@ -1,7 +1,7 @@
-"""Obtains and renews the certificates that routes want, while this node leads.
+"""Obtains and renews the TLS certificates that routes need. Runs on the leader.
 
-Each step of an order is in the replicated state before the next one begins, so a new leader goes on with the same
-order. A domain has one order at a time, and after a failure the next one waits, longer each time.
+Each step of an ACME order is stored in the replicated state before the next step starts, so a new leader continues the
+same order. A domain has only one order at a time, and failures are retried with exponential backoff.
 """
 
 from __future__ import annotations
@@ -55,22 +55,22 @@ from runtime.supervision.containment import contain
 log = structlog.get_logger()
 
 AT_ONCE = 4
-"""Orders under way at a time, of different domains."""
+"""The maximum number of orders in progress at once, each for a different domain."""
 LONGEST_WAIT_S = 3600.0
-"""Between two looks at the wall clock, which may be changed meanwhile."""
+"""The longest sleep before checking the wall clock again, since the clock may have been changed."""
 _OF_CLUSTER = "it is from the cluster's own CA, which clients must trust: `hivemind admin ca` on a node prints that"
 _ATTEMPTS_PER_ORDER = 8
-"""After so many failures in a row, an order is given up although the server has not ended it."""
+"""An order is abandoned after this many consecutive failures, even if the server has not invalidated it."""
 _GATHER_S = 0.2
-"""How long changes of the state are gathered before the agenda is made again."""
+"""How long state changes are batched before the work is planned again."""
 
 
 class _Overtaken(Exception):
-    """The cluster refuses a step, as after a user has deleted or uploaded the certificate."""
+    """The cluster rejected a step of an order, for example because a user deleted or uploaded the certificate."""
 
 
 class _Unreachable(Struct, frozen=True):
-    """What one order has learned for all others: with these settings, the server does not answer."""
+    """A cached failure, shared by all orders: the ACME server is unreachable with these settings."""
 
     settings: DomainSettings
     reason: str
@@ -78,7 +78,11 @@ class _Unreachable(Struct, frozen=True):
 
 
 class CertificateKeeper:
-    """`now_s`: Unix time. `answering`: None if nodes answer at once."""
+    """The controller that obtains and renews certificates while this node is the leader.
+
+    `now_s` returns Unix time. `answering` waits until the nodes serve an HTTP-01 challenge, and is None if no waiting
+    is needed.
+    """
 
     def __init__(
         self,
@@ -109,7 +113,7 @@ class CertificateKeeper:
         self._unreachable: _Unreachable | None = None
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Manage certificates whenever this node is the leader, until cancelled."""
         await while_leading(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
@@ -121,7 +125,8 @@ class CertificateKeeper:
             while True:
                 self._woken = trio.Event()
                 now_s, begun = self._now_s(), trio.current_time()
-                # Their work may end during the planning, which would still find them due.
+                # Note the active orders now: they may finish during planning, and the plan would still list them as
+                # due.
                 busy = set(working)
                 # In a thread, because it takes 20 ms for 1,000 domains.
                 todo = await trio.to_thread.run_sync(agenda, self._fsm.state, now_s)
@@ -130,17 +135,17 @@ class CertificateKeeper:
                     if not (await try_command(self._proposer, command)).is_answered:
                         await trio.sleep(1.0)
                 for name in (name for name in todo.due if name not in busy):
-                    # A domain and its wildcard share their DNS record, which some providers replace whole.
+                    # A domain and its wildcard share one challenge record, which some providers overwrite as a whole.
                     if len(working) < AT_ONCE and _strip_wildcard(name) not in map(_strip_wildcard, working):
                         working.add(name)
                         nursery.start_soon(self._work, name, working)
                 with trio.move_on_after(min(LONGEST_WAIT_S, max(0.0, todo.next_s - now_s))):
                     await self._woken.wait()
-                # Under constant changes, planning takes a tenth of the time at most.
+                # Even under constant changes, planning takes at most a tenth of the time.
                 await trio.sleep(max(_GATHER_S, 10 * planned_s))
 
     async def _follow(self) -> None:
-        """Wakes the leader after changes of the tables that its agenda follows from."""
+        """Wake the main loop whenever the inputs of the certificate plan change."""
         while True:
             self._woken.set()
             await self._fsm.watch.wait_until(partial(self._has_other_inputs, list_inputs(self._fsm.state)))
@@ -149,18 +154,18 @@ class CertificateKeeper:
         return any(map(operator.is_not, list_inputs(self._fsm.state), seen))
 
     async def _renew_lost(self) -> None:
-        """Asks for new certificates in place of those whose keys were lost, as after the restoration of a backup."""
+        """Request the renewal of certificates whose keys cannot be decrypted, for example after restoring a backup."""
         state = self._fsm.state
         used = {row.issued.data_key for row in state.certificates.values() if row.issued is not None}
         lost = {key for key in used if not self._keys.has(state, key)}
         for name, row in state.certificates.items():
             is_lost = row.issued is not None and row.issued.data_key in lost
-            # A further request would end the pause after a failure.
+            # Requesting it again would reset the backoff after a failure.
             if is_lost and row.source != "uploaded" and not row.renewal_asked:
                 await try_command(self._proposer, RenewCertificate(name))
 
     async def _follow_server(self) -> None:
-        """Asks the ACME server when to renew its certificates. It names an earlier time if it has to revoke them."""
+        """Periodically fetch the ACME server's renewal advice. It suggests an earlier time before a revocation."""
         while True:
             await trio.sleep(self._rng.uniform(0.5, 1.0) * self._pace.renewal_info_s)
             state = self._fsm.state
@@ -178,9 +183,9 @@ class CertificateKeeper:
                 contain("renewal times", error)
 
     def _awaits_advice(self, row: Certificate, settings: DomainSettings) -> bool:
-        """Return whether to ask the server about the certificate of `row` (RFC 9773, section 4.3).
+        """Return whether to fetch renewal advice for the certificate of `row` (RFC 9773, section 4.3).
 
-        Once its renewal has begun, the advice to renew would only end the pause after a failure.
+        Once a renewal has started, advice to renew would only reset the backoff after a failure.
         """
         if row.source != "acme" or row.issued is None or row.renewal_asked or row.order or row.failure:
             return False
@@ -188,20 +193,22 @@ class CertificateKeeper:
         return is_in_time and not is_from_another_server(self._fsm.state, row, settings.directory)
 
     async def _renew_if_asked(self, client: AcmeClient, row: Certificate) -> None:
-        """Raises AcmeError, ConsensusError."""
+        """Request the certificate's renewal if the server's suggested time has come. Raises AcmeError or
+        ConsensusError.
+        """
         name, certificate = row.name, _renewal_name(row)
         window = await client.renewal_window(certificate) if certificate else None
         if window is None or self._fsm.state.certificates.get(name) != row:
             return
         start_s, end_s = window.start.timestamp(), window.end.timestamp()
-        # The same share of the window for each question, and another one for each certificate.
+        # Pick a point in the window that is stable across polls, but differs between certificates.
         share = random.Random(certificate).random()
         if start_s + share * (end_s - start_s) <= self._now_s():
             log.info("certificate_renewal_advised", certificate=name)
             await self._proposer.propose(RenewCertificate(name))
 
     async def _work(self, name: str, working: set[str]) -> None:
-        """Works on one certificate until it is there, or until the reason why not is in the state."""
+        """Obtain one certificate, or record in the cluster state why that failed."""
         settings = section_of(self._fsm.state.settings, DomainSettings)
         try:
             try:
@@ -217,7 +224,7 @@ class CertificateKeeper:
                 )
         except (_Overtaken, ConsensusError) as error:
             log.info("certificate_not_recorded", certificate=name, reason=str(error))
-            # The server must not get an order after the other that the cluster does not remember.
+            # Back off, so that the server is not flooded with orders that the cluster fails to record.
             if name in self._fsm.state.certificates:
                 await trio.sleep(self._pace.retry_s)
         finally:
@@ -228,7 +235,8 @@ class CertificateKeeper:
         """Record the failure of an attempt with `settings`, and when to try again."""
         state, row, now_s = self._fsm.state, self._row(name), self._now_s()
         failures = 1 if row.failure is None else row.failure.attempts + 1
-        # The server may have issued the certificate already, and a new order would have it issue another.
+        # Keep the order if possible: the server may already have issued the certificate, and a new order would issue
+        # another.
         has_ended = (isinstance(error, AcmeError) and error.is_final) or failures % _ATTEMPTS_PER_ORDER == 0
         failing = sum(1 for other in state.certificates.values() if other.failure and other.order is None)
         pause_s = self._rng.uniform(0.9, 1.1) * self._pace.pause_s(
@@ -253,7 +261,10 @@ class CertificateKeeper:
         return row
 
     async def _record_step(self, command: AnyCommand) -> None:
-        """Store a step of an order. Raises _Overtaken and ConsensusError, which end the order in different ways."""
+        """Store a step of an order in the Raft log.
+
+        Raises _Overtaken if the cluster rejects the step, and ConsensusError if it cannot be committed.
+        """
         outcome = (await self._proposer.propose(command)).outcome
         if isinstance(outcome, Refusal):
             raise _Overtaken(outcome.message)
@@ -303,7 +314,7 @@ class CertificateKeeper:
     ) -> None:
         read = partial(pem.read, chain, dump_key(key), self._now_s(), by_user=False)
         found = await trio.to_thread.run_sync(read)
-        # Who has an ACME server of their own knows its CA.
+        # ACME certificates get no remark about trust, because users with their own ACME server know its CA.
         issued, data_key = sealed(self._keys, replace(found, remark=_OF_CLUSTER if source == "cluster" else ""))
         recorded = directory if self._fsm.state.feature_level >= CERTIFICATE_DIRECTORIES else ""
         await self._record_step(IssueCertificate(name, source, issued, data_key, recorded))
@@ -336,7 +347,7 @@ class CertificateKeeper:
         await self._issue(name, "acme", chain, key, client.directory)
 
     def _choose_dns(self, domain: str, client: AcmeClient, settings: DomainSettings) -> DnsRecords | None:
-        """Return what sets the DNS records of `domain`, if anything does. Raises AcmeError."""
+        """Return the provider that sets the DNS-01 records of `domain`, or None if there is none. Raises AcmeError."""
         if is_address(domain):
             return None
         lookups = DnsLookups(settings.resolver_addresses)
@@ -348,14 +359,14 @@ class CertificateKeeper:
         return None
 
     async def _wait_for_nodes(self, domain: str, order: CertificateOrder, settings: DomainSettings) -> None:
-        """Wait until the nodes have the answers of `order`, because the server counts failures."""
+        """Wait until the nodes serve the HTTP-01 responses of `order`, because failed validations are rate-limited."""
         if self._answering is not None:
             await self._answering(domain, order.answers, settings.http_port)
 
     async def _begin(
         self, name: str, client: AcmeClient, profile: str
     ) -> tuple[CertificateOrder, ec.EllipticCurvePrivateKey]:
-        """Places an order, and tells all nodes what they have to answer."""
+        """Place an order, and store its challenge responses in the cluster state so that all nodes can serve them."""
         row = self._row(name)
         replaced = "" if is_from_another_server(self._fsm.state, row, client.directory) else _renewal_name(row)
         url, placed = await client.order(short(name), replaced, profile)
@@ -377,7 +388,7 @@ def _strip_wildcard(name: str) -> str:
 
 
 def _renewal_name(row: Certificate) -> str:
-    """The name of the present certificate at its ACME server; "" if there is none."""
+    """Return the ACME renewal ID of the current certificate, or "" if there is none."""
     if row.issued is None or row.source != "acme":
         return ""
     return renewal_name(x509.load_pem_x509_certificate(row.issued.chain.encode()))

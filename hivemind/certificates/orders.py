@@ -1,4 +1,4 @@
-"""Obtains one certificate at an ACME server, from wherever its order stands."""
+"""Drives one ACME order to completion, resuming from whatever status the order has."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hivemind.certificates.dns_records import DnsRecords
 log = structlog.get_logger()
 
 DECISION_TIMEOUT_S = 120.0
-"""CAs usually decide within seconds."""
+"""The timeout for a validation or an issuance. CAs usually decide within seconds."""
 HTTP, DNS = "http-01", "dns-01"
 
 
@@ -25,11 +25,11 @@ class PlacedOrder:
     """An order that an ACME server has accepted.
 
     Args:
-        url: of the order.
+        url: the order's URL.
         key: the private key of the certificate.
-        dns: sets DNS records; None if the domain is not proved by DNS.
-        prepare_http: returns when the nodes answer the server; None if the domain is not proved by HTTP. With both,
-            HTTP is for domains whose record cannot be set, such as those at another DNS provider.
+        dns: sets the records of DNS-01 challenges. None disables DNS-01.
+        prepare_http: waits until the nodes serve the HTTP-01 challenge. None disables HTTP-01. If both are enabled,
+            HTTP-01 is the fallback for domains whose record cannot be set, such as those at another DNS provider.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class PlacedOrder:
         self._prepare_http = prepare_http
 
     async def chain(self, domain: str) -> str:
-        """The certificate in PEM, with those of the CAs. Raises AcmeError."""
+        """Complete the order, and return the certificate chain in PEM. Raises AcmeError."""
         client, order = self._client, await self._client.get(self._url, Order)
         if order.status == "pending":
             for url in order.authorizations:
@@ -63,7 +63,8 @@ class PlacedOrder:
         try:
             return await client.certificate(order.certificate)
         except AcmeError as error:
-            # The certificate exists, and counts against the server's limits.
+            # Treat this as temporary to keep the order: the certificate exists, and counts against the server's rate
+            # limits.
             raise AcmeAway(str(error), retry_after_s=error.retry_after_s) from error
 
     async def _authorize(self, url: str) -> None:
@@ -102,13 +103,17 @@ class PlacedOrder:
         await self._prove(url, challenge)
 
     async def _prove(self, url: str, challenge: Challenge) -> None:
-        """Have the server check `challenge` of the authorization at `url`. Raises AcmeError."""
+        """Ask the server to validate `challenge` of the authorization at `url`, and wait for the result.
+
+        Raises AcmeError if the validation fails.
+        """
         # RFC 8555, section 8.2: a challenge that has failed so far is tried again on request.
         if challenge.status == "pending" or challenge.error is not None:
             try:
                 await self._client.begin(challenge)
             except AcmeError as error:
-                # An earlier request may have been taken up since the challenge was read, and some servers then refuse.
+                # The server may have started on an earlier request since the challenge was read, and some servers then
+                # reject this one.
                 if error.kind != "malformed" or challenge in (await self._client.get(url, Authorization)).challenges:
                     raise
         self._require_valid(
@@ -125,7 +130,7 @@ class PlacedOrder:
 
 
 def chosen(authorization: Authorization, *, by_dns: bool) -> Challenge:
-    """Raises AcmeError if the server does not offer it."""
+    """Return the authorization's DNS-01 or HTTP-01 challenge. Raises AcmeError if the server does not offer it."""
     kind = DNS if by_dns else HTTP
     challenge = next((one for one in authorization.challenges if one.type == kind), None)
     if challenge is not None:
@@ -137,14 +142,14 @@ def chosen(authorization: Authorization, *, by_dns: bool) -> Challenge:
 
 
 async def answers(client: AcmeClient, order: Order) -> dict[str, str]:
-    """What the nodes answer to the server, by token."""
+    """Return the responses to the order's HTTP-01 challenges, keyed by token."""
     found = [await client.get(url, Authorization) for url in order.authorizations]
     tokens = [one.token for authorization in found for one in authorization.challenges if one.type == HTTP]
     return {token: client.answer_to(token) for token in tokens}
 
 
 def signing_request(key: ec.EllipticCurvePrivateKey, domain: str) -> bytes:
-    """For a certificate of `domain`, as DER."""
+    """Return a certificate signing request for `domain`, in DER."""
     names = x509.SubjectAlternativeName([general_name(domain)])
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     request = builder.add_extension(names, critical=False).sign(key, hashes.SHA256())

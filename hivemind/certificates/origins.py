@@ -1,4 +1,4 @@
-"""Whether a certificate is from the ACME server that the settings name now. Pure."""
+"""Detects certificates that were issued by a different ACME server than the one now configured."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ from consensus.store.state import State
 
 
 def is_from_another_server(state: State, row: Certificate, directory: str) -> bool:
-    """Return whether an ACME server other than `directory` has issued the certificate of `row`.
+    """Return whether an ACME server other than `directory` issued the certificate of `row`.
 
-    Certificates of earlier versions do not record their directory. They count as another server's only if the cluster
-    has an account at one, and if their issuer or their age speaks for it. In doubt that costs one renewal.
+    Certificates from earlier versions do not record their directory. They count as another server's only if the cluster
+    has an account at another server, and their issuer or age suggests that they came from there. A false positive costs
+    one renewal.
     """
     if row.source != "acme" or row.issued is None or state.feature_level < CERTIFICATE_DIRECTORIES:
         return False
@@ -26,7 +27,8 @@ def is_from_another_server(state: State, row: Certificate, directory: str) -> bo
     if all(known == directory for known in state.acme_accounts):
         return False
     if directory == LETS_ENCRYPT:
-        # The default has no time at which it was set. The staging server calls itself "(STAGING) Let's Encrypt".
+        # The default directory has no timestamp, so check the issuer. The staging server calls itself "(STAGING) Let's
+        # Encrypt".
         issuer = x509.load_pem_x509_certificate(row.issued.chain.encode()).issuer
         return [part.value for part in issuer.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)] != ["Let's Encrypt"]
     setting = state.settings.get("domains.acme_directory")
@@ -34,6 +36,6 @@ def is_from_another_server(state: State, row: Certificate, directory: str) -> bo
 
 
 def is_staging(directory: str) -> bool:
-    """Return whether `directory` is a public CA's server for tests, whose certificates no browser trusts."""
+    """Return whether `directory` is a public CA's staging server, whose certificates no browser trusts."""
     host = urlsplit(directory).hostname or ""
     return host.endswith(".test-api.pki.goog") or (host.endswith(".letsencrypt.org") and "staging" in host)

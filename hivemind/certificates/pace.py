@@ -1,4 +1,4 @@
-"""How long a domain waits after a failure, so that no limit of Let's Encrypt is reached. Pure.
+"""Backoff for failed certificate orders, designed to stay within the rate limits of Let's Encrypt.
 
 The limits are those of https://letsencrypt.org/docs/rate-limits/. Each allows a burst, and then a steady rate:
 
@@ -18,20 +18,20 @@ from consensus.model.certificate import Certificate
 
 _CERTIFICATE_INTERVAL_S = 34 * 3600.0
 _FEW_FAILING = 20
-"""So many domains can fail five times each with a third of an account's burst of orders."""
+"""This many domains can each fail five times while using only a third of an account's burst of orders."""
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """The intervals at which certificates are ordered.
+    """The retry and polling intervals for certificate orders.
 
     Attributes:
-        retry_s, last_retry_s: the first and the longest pause of a domain after a failure. Each is four times as long
-            as the one before.
-        urgent_retry_s: the pause around the end of a certificate.
-        order_interval_s: the mean time between the repeated orders of all domains, if many fail. It leaves half of the
-            account's orders to new domains.
-        limited_s: the pause of all new orders after the server has refused one because there were too many.
-        renewal_info_s: how often the server is asked when to renew, as RFC 9773 recommends.
+        retry_s, last_retry_s: the initial and the maximum backoff of a domain after a failure. Each delay is four times
+            the previous one.
+        urgent_retry_s: the backoff around the time at which a certificate expires.
+        order_interval_s: the mean time between retried orders across all domains, if many are failing. It leaves half
+            of the account's order limit for new domains.
+        limited_s: how long all new orders pause after the server has rate-limited one.
+        renewal_info_s: how often to fetch the server's renewal advice, as RFC 9773 recommends.
     """
 
     retry_s: float = 60.0
@@ -42,11 +42,12 @@ class Pace(Struct, frozen=True, kw_only=True):
     renewal_info_s: float = 6 * 3600.0
 
     def pause_s(self, failures: int, *, left_s: float | None = None, failing: int = 0) -> float:
-        """Return the pause after a failure.
+        """Return the backoff delay after a failure.
 
         Args:
-            failures: in a row, this one included.
-            left_s: the time until the domain's certificate expires, negative afterwards; None if it has none.
+            failures: the number of consecutive failures, including this one.
+            left_s: the time until the domain's certificate expires, which is negative after expiry. None if it has no
+                certificate.
             failing: how many domains need a new order after a failure.
         """
         pause_s = min(self.last_retry_s, self.retry_s * 4.0 ** min(failures - 1, 20))
@@ -56,13 +57,14 @@ class Pace(Struct, frozen=True, kw_only=True):
 
 
 FAST = Pace(retry_s=1.0, order_interval_s=0.1, limited_s=1.0)
-"""For clusters on one machine."""
+"""Short intervals, for clusters that run on a single machine."""
 
 
 def compute_earliest_renewal_s(row: Certificate) -> float:
-    """Return the Unix time before which only a person can have an ACME server renew the certificate of `row`.
+    """Return the earliest Unix time at which an ACME certificate may be renewed automatically.
 
-    A clock that is ahead, or a server that always advises a renewal, makes each new certificate look old.
+    This prevents a renewal loop: a clock that is ahead, or a server that always advises renewal, makes every new
+    certificate look old. A user can still request an earlier renewal.
     """
     assert row.issued is not None
     return row.updated_at_s + min(_CERTIFICATE_INTERVAL_S, (row.issued.not_after_s - row.issued.not_before_s) / 3)

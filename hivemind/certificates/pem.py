@@ -1,4 +1,7 @@
-"""Reads certificates and private keys as users have them: PEM, in any order, also with other things in the file."""
+"""Parses and validates PEM certificates and private keys.
+
+The blocks may be in any order, and the file may contain other text too.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ _UNREADABLE = (
     x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )
-"""The errors of `cryptography` about parts of certificates, which it reads when they are asked for."""
+"""The errors that `cryptography` raises when it lazily parses a malformed field of a certificate."""
 _Attributes = frozenset[tuple[str, str | bytes]]
 _LONG_NAMES = {
     NameOID.COMMON_NAME: "commonName",
@@ -36,23 +39,23 @@ _LONG_NAMES = {
     NameOID.SERIAL_NUMBER: "serialNumber",
     NameOID.EMAIL_ADDRESS: "emailAddress",
 }
-"""As the standard library's `ssl` names them."""
+"""The names that the standard library's `ssl` module uses for these X.509 name attributes."""
 _CA_ISSUERS = AuthorityInformationAccessOID.CA_ISSUERS
 
 
 class Unusable(ValueError):
-    """The text is not a certificate that a server can use. The message says why, and never has a part of the key."""
+    """A certificate or key that a server cannot use. The message says why, and never contains key material."""
 
     def __init__(self, field: str, reason: str) -> None:
         super().__init__(f"{field}: {reason}")
 
 
 class ReadCertificate(Struct, frozen=True, kw_only=True):
-    """A certificate with its private key, checked.
+    """A validated certificate with its private key.
 
     Attributes:
-        chain: PEM, the server's own certificate first, without the root.
-        key: PKCS #8 as PEM, without a passphrase.
+        chain: the chain in PEM, with the server's certificate first, and without the root.
+        key: the private key as unencrypted PKCS #8 PEM.
         domains, issuer, remark: as in IssuedCertificate.
     """
 
@@ -66,13 +69,15 @@ class ReadCertificate(Struct, frozen=True, kw_only=True):
 
 
 def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ReadCertificate:
-    """Checks a certificate and its key. The chain's certificates may have any order, and the key may be among them.
+    """Parse and validate a certificate chain and its private key.
+
+    The chain's certificates may be in any order, and the key may be in the same text.
 
     Args:
-        by_user: whether a user has put the chain together, who may have forgotten an intermediate certificate.
+        by_user: whether a user assembled the chain. If so, also check for a missing intermediate certificate.
 
     Raises:
-        Unusable: they do not belong together, have expired, or cannot be read.
+        Unusable: the key does not match, or the certificate has expired or cannot be parsed.
     """
     try:
         return _read(chain, key, now_s, by_user=by_user)
@@ -112,7 +117,7 @@ def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ReadCertifica
 
 
 def certificates_in(text: str) -> list[x509.Certificate]:
-    """Raises Unusable if there is none, or if one is damaged."""
+    """Parse all certificates in PEM `text`. Raises Unusable if there are none, or if one is corrupt."""
     blocks = [block[0] for block in _BLOCK.finditer(text) if block[1] in ("CERTIFICATE", "TRUSTED CERTIFICATE")]
     if not blocks:
         raise Unusable("certificate", "expected PEM, which begins with -----BEGIN CERTIFICATE-----")
@@ -149,7 +154,7 @@ def _domains(leaf: x509.Certificate) -> tuple[str, ...]:
 
 
 def _ordered(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -> list[x509.Certificate]:
-    """The chain from `leaf` upwards. The root is left out, because clients have it."""
+    """Return the chain in order from `leaf` upwards. The root is omitted, because clients already have it."""
     chain = [leaf]
     while True:
         issuers = [one for one in certificates if one.subject == chain[-1].issuer]
@@ -163,7 +168,10 @@ def _ordered(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -
 
 
 def _is_root(certificate: x509.Certificate, certificates: Sequence[x509.Certificate]) -> bool:
-    """A CA whose key was replaced also has a certificate of its own name, which its earlier key has signed."""
+    """Return whether the certificate is a root, meaning self-issued and not signed by another key in the chain.
+
+    A CA whose key was rotated also has a self-issued certificate, but its previous key signed that one.
+    """
     others = (one for one in certificates if one.public_key() != certificate.public_key())
     return certificate.issuer == certificate.subject and not any(_has_signed(one, certificate) for one in others)
 
@@ -177,9 +185,10 @@ def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
 
 
 def _refuse_without_intermediate(chain: Sequence[x509.Certificate], certificates: Sequence[x509.Certificate]) -> None:
-    """Raises Unusable if only the server's certificate is there, and its issuer publishes one of its own.
+    """Raise Unusable if the chain has only the server's certificate, but its issuer publishes an intermediate.
 
-    A private CA may sign directly with its root. Its certificates do not say where that is, or the root is given.
+    A private CA may sign directly with its root. That is accepted if the root is included, or if the certificate has no
+    URL for its issuer's certificate.
     """
     leaf, *above = chain
     if above or not _known_roots() or _is_known(leaf.issuer) or leaf.issuer in [one.subject for one in certificates]:
@@ -205,8 +214,10 @@ def _remark(chain: Sequence[x509.Certificate]) -> str:
 
 @cache
 def _known_roots() -> frozenset[_Attributes]:
-    """The names of the CAs that this machine trusts. Some of their certificates are older than today's rules, which
-    `cryptography` enforces."""
+    """Return the subject names of the CAs that this machine trusts.
+
+    They are read with `ssl`, because some of these certificates predate rules that `cryptography` enforces.
+    """
     authorities = ssl.create_default_context().get_ca_certs()
     return frozenset(
         frozenset(pair for part in authority["subject"] for pair in part)  # type: ignore[misc]
@@ -224,6 +235,6 @@ def _subject(certificate: x509.Certificate) -> str:
 
 
 def name_of(name: x509.Name) -> str:
-    """The common name, or the whole name if there is none."""
+    """Return the common name, or the whole distinguished name if there is no common name."""
     common = name.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(common[0].value) if common else name.rfc4514_string()

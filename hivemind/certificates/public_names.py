@@ -1,4 +1,4 @@
-"""Which names no public CA signs certificates for. Pure."""
+"""Detects domain names and addresses for which no public CA issues certificates."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _DOCUMENTATION = ("example.com", "example.net", "example.org")
 
 
 def is_public(domain: str) -> bool:
-    """Whether a public CA may sign a certificate for `domain`."""
+    """Return whether a public CA can issue a certificate for `domain`."""
     name = domain.removeprefix("*.")
     labels = name.split(".")
     if len(labels) == 1 or labels[-1] in _RESERVED or ".".join(labels[-2:]) in _DOCUMENTATION:

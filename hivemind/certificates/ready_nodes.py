@@ -1,4 +1,4 @@
-"""Waits until the nodes answer ACME servers: their proxies may just be starting."""
+"""Waits until the nodes serve an ACME HTTP-01 challenge, since their proxies may still be starting."""
 
 from __future__ import annotations
 
@@ -13,14 +13,20 @@ from consensus.store.state import State
 from runtime.request_errors import REQUEST_ERRORS
 
 Answering = Callable[[str, Mapping[str, str], int], Awaitable[None]]
-"""Returns when the nodes give these answers for a domain, by token, at a port; or after a while."""
+"""A function that waits until the nodes serve a domain's HTTP-01 challenges, or until a timeout.
+
+It takes the domain, the expected response for each token, and the HTTP port.
+"""
 _PATIENCE_S = 10.0
 _REQUEST_S = 2.0
 _PAUSE_S = 0.25
 
 
 def answering(state: Callable[[], State]) -> Answering:
-    """The ready nodes of `state`. One that a firewall hides from this one costs the whole patience."""
+    """Return a function that waits for all ready nodes in `state` to serve the challenges.
+
+    If a firewall blocks this node's requests to another node, the wait lasts for the whole timeout.
+    """
 
     async def wait(domain: str, answers: Mapping[str, str], port: int) -> None:
         addresses = [node.facts.address for node in state().nodes.values() if node.status is NodeStatus.READY]
@@ -39,7 +45,7 @@ def answering(state: Callable[[], State]) -> Answering:
 
 
 async def _answered(client: httpx2.AsyncClient, url: str, domain: str, answer: str) -> None:
-    """Returns when `url` gives the answer."""
+    """Poll `url` until it returns the expected `answer`."""
     while True:
         with suppress(*REQUEST_ERRORS):
             if (await client.get(url, headers={"Host": domain})).text == answer:

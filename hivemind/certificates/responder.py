@@ -1,4 +1,7 @@
-"""Answers ACME servers on loopback, where the proxy finds it, if the API wants certificates of its clients."""
+"""A loopback HTTP server that responds to ACME HTTP-01 challenges forwarded by the proxy.
+
+It is used when the API cannot serve them, because the API requires client certificates.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,10 @@ from runtime.registry.messages import RegistryAnswer, RegistryRequest
 
 
 class ChallengeResponder:
-    """Has a port of its own from the beginning, so that the proxy's configuration can name its `url`."""
+    """Serves ACME HTTP-01 challenges on its own port.
+
+    The port is bound at construction, so that the proxy's configuration can refer to `url` from the start.
+    """
 
     def __init__(self, challenges: Challenges, host: str) -> None:
         self._challenges = challenges

@@ -1,4 +1,7 @@
-"""The certificates of this node's replica, opened for the proxy. Private keys are in memory only."""
+"""Decrypts the TLS certificates in the cluster state for this node's proxy.
+
+The decrypted private keys are kept only in memory.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +26,17 @@ log = structlog.get_logger()
 
 
 def bound_to(chain: str) -> bytes:
-    """What the private key of `chain` is sealed with, so that it only opens together with its own certificate."""
+    """Return the associated data for encrypting the private key of `chain`.
+
+    It binds the encrypted key to its certificate, so that the key cannot be decrypted for another one.
+    """
     leaf = x509.load_pem_x509_certificate(chain.encode())
     public = leaf.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
     return b"certificate:" + sha256(public).digest()
 
 
 def opened(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle:
-    """Raises CertificateUnavailable if this node cannot open the private key."""
+    """Return a certificate with its decrypted key. Raises CertificateUnavailable if this node cannot decrypt it."""
     try:
         key = keys.open(state, issued.key, issued.data_key, bound_to(issued.chain))
     except CryptoError as error:
@@ -41,7 +47,10 @@ def opened(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle
 
 
 class ServedCertificates:
-    """What the proxy serves. `consensus.queries.certificates` says which certificate a route uses."""
+    """A cache of the decrypted certificates that the proxy serves.
+
+    `consensus.queries.certificates` decides which certificate a route uses.
+    """
 
     def __init__(self, fsm: StateMachine, keys: DataKeys) -> None:
         self._fsm = fsm
@@ -50,9 +59,9 @@ class ServedCertificates:
         self._bundles: dict[str, tuple[IssuedCertificate, PemBundle | None]] = {}
 
     async def current(self) -> Mapping[str, PemBundle]:
-        """All issued certificates, by their keys in `State.certificates`.
+        """Return all issued certificates, by their keys in `State.certificates`.
 
-        Only new ones are opened, which takes 0.1 ms for each.
+        Only new certificates are decrypted, which takes 0.1 ms each.
         """
         state, bundles = self._fsm.state, dict[str, tuple[IssuedCertificate, PemBundle | None]]()
         for key, row in state.certificates.items():
@@ -76,5 +85,5 @@ class ServedCertificates:
         return {key: bundle for key, (_, bundle) in bundles.items() if bundle is not None}
 
     async def changed(self) -> None:
-        """Returns as soon as the certificates differ from those of the last `current`."""
+        """Wait until the certificates differ from those that `current` last returned."""
         await self._fsm.watch.wait_until(lambda: self._fsm.state.certificates is not self._rows)

@@ -1,4 +1,4 @@
-"""Checks certificates that users upload, and seals their private keys."""
+"""Validates the TLS certificates that users upload, and encrypts their private keys."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from hivemind.credentials.data_keys import DataKeys
 
 
 class Uploads:
-    """Implements `api.deps.CertificateUploads`.
+    """Validates and encrypts uploaded certificates. Implements `api.deps.CertificateUploads`.
 
     Args:
-        now_s: Unix time.
+        now_s: returns Unix time.
     """
 
     def __init__(self, keys: DataKeys, now_s: Callable[[], float]) -> None:

@@ -1,4 +1,4 @@
-"""All commands and where they are."""
+"""The registry of all CLI commands: their modules, aliases and help sections."""
 
 from __future__ import annotations
 
@@ -104,9 +104,10 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "version": "commands.monitoring.status:version",
     },
 }
-"""Heading of `help --all` → command → its place as in `LazyCommands`, or the command that it is short for.
+"""All commands, grouped by their heading in `help --all`.
 
-Plain nouns are added to the resources.
+Each command name maps to its import location, as in `LazyCommands`, or to the command that it is an alias for. Resource
+types with generated commands are added to the resources section.
 """
 
 
@@ -134,7 +135,7 @@ MAIN_COMMANDS: Mapping[str, Mapping[str, str]] = {
         "node ls": "List nodes.",
     },
 }
-"""What `--help` describes. The texts are here, so that it needs none of the commands' modules."""
+"""The commands that `--help` lists. Their summaries are here, so that it need not import the commands' modules."""
 
 RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind stack deploy` deploys a project, and keeps its variables, domains and databases.": (
@@ -161,14 +162,14 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind backup undo` reverts the restore of a whole stack.": ("volume undo", "database undo"),
     "`hivemind stack clone` copies a whole stack with its data.": ("volume clone",),
 }  # fmt: skip
-"""The usual way to do a task → the older or narrower commands whose help ends with it."""
+"""Maps advice on the recommended way to do a task to the older or narrower commands that show it."""
 _ADVICE = {path: advice for advice, paths in RECOMMENDED.items() for path in paths}
 _IGNORED = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
-"""Flags that are accepted for habit's sake: there is nothing to change."""
+"""Flags that are accepted but have no effect, because Docker users type them out of habit."""
 
 
 def add_recommendations(path: str, command: click.Command) -> None:
-    """End the help of `command` and its subcommands with their entries of `RECOMMENDED`, without loading any."""
+    """Append the advice from `RECOMMENDED` to the help of `command` and its subcommands, without importing any."""
     if path in _ADVICE:
         command.epilog = f"Recommended: {_ADVICE[path]}"
     commands = command.commands if isinstance(command, click.Group) else {}
@@ -185,7 +186,7 @@ def add_recommendations(path: str, command: click.Command) -> None:
 
 
 class CommandTable(LazyCommands):
-    """All commands. `prepare` is as in `LazyCommands`."""
+    """The lazily loaded table of all top-level commands. `prepare` is as in `LazyCommands`."""
 
     def __init__(self, prepare: Callable[[str, click.Command], None]) -> None:
         from hivemind.cli.generated_nouns import PLAIN_NOUNS
@@ -196,7 +197,7 @@ class CommandTable(LazyCommands):
         self.prepare = prepare
 
     def list_sections(self) -> Iterator[tuple[str, list[str]]]:
-        """Heading → names of commands, in the order of `help --all`."""
+        """Yield each heading with its command names, in the order of `help --all`."""
         for heading, commands in PLACES.items():
             yield heading, [*commands, *(self._plain if heading == NOUNS else ())]
 
@@ -210,7 +211,7 @@ class CommandTable(LazyCommands):
         return super().load(name)
 
     def _make_alias(self, name: str, full: str) -> click.Command:
-        """The command `full` under another name."""
+        """Return a copy of the command `full` under the alias `name`."""
         group, _, verb = full.partition(" ")
         command = self[group]
         if isinstance(command, click.Group):
@@ -220,6 +221,6 @@ class CommandTable(LazyCommands):
         short.short_help = command.short_help
         short.help = f"{clean_docstring(command.help or '')}\n\nShort for `hivemind {full}`."
         flags = [click.Option(flag, is_flag=True, expose_value=False, hidden=True) for flag in _IGNORED.get(name, ())]
-        # Each command completes names of its own kind.
+        # Copy the parameters, because shell completion is configured separately for each command.
         short.params = [*map(copy.copy, command.params), *flags]
         return short

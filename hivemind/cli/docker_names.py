@@ -1,6 +1,6 @@
-"""Explains the names that docker compose gives to the things of a project, such as ``shop_data`` and ``shop-web-1``.
+"""Suggests the right name when a user types a docker compose name such as ``shop_data`` or ``shop-web-1``.
 
-Here they are ``data`` and ``web-1`` in the namespace ``shop``.
+Hivemind uses no project prefix: these are ``data`` and ``web-1`` in the namespace ``shop``.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _REPLICA = re.compile(r"[-_](.+)[-_](\d+)")
 
 
 def explain_docker_name(error: ApiError, list_namespaces: Callable[[], list[str]]) -> str | None:
-    """Return what to type for a name that was not found and begins with that of a namespace; otherwise None."""
+    """Return a hint if a name that was not found starts with a namespace prefix, and otherwise None."""
     missing = _MISSING.match(error.message) if error.status == 404 else None
     if missing is None or not ("_" in (name := missing[1]) or _REPLICA.search(name)):
         return None

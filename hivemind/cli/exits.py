@@ -1,4 +1,4 @@
-"""Prints the errors of requests and deploys, and maps them to exit codes."""
+"""Prints the CLI's request and deploy errors, and maps them to exit codes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hivemind.exception_groups import first_error
 from hivemind.terminal.remarks import Exit, warn_only_once
 
 LIST_NAMESPACES = "hivemind.list_namespaces"
-"""The key in click's `meta` of a function that returns the names of the cluster's namespaces, to explain errors."""
+"""The key in click's `meta` of a function that lists the cluster's namespaces, for hints in error messages."""
 _BY_STATUS = {
     400: Exit.USAGE,
     422: Exit.USAGE,
@@ -52,11 +52,11 @@ _COMMANDS = {
     "certificates": "certificate update {} CERTIFICATE KEY",
     "backup-schedules": "volume backup-schedule update {}",
 }
-"""The path of what the API changes → the command that does so."""
+"""Maps the resource path of an API update to the equivalent CLI command."""
 
 
 def suggest_commands(message: str) -> str:
-    """A message of the API, with commands in place of the requests that it recommends."""
+    """Rewrite an API error message to recommend CLI commands instead of API requests."""
 
     def command(call: re.Match[str]) -> str:
         noun, name, namespace = call.groups()
@@ -109,7 +109,7 @@ def _print_error(error: ClientError) -> None:
 
 
 def report(errors: Sequence[ApiError]) -> None:
-    """Prints what failed of several things, and exits with the code of the first error, if there is one."""
+    """Print the errors of an operation on several objects, and exit with the first error's code, if any."""
     for error in errors:
         _print_error(error)
     if errors:
@@ -117,22 +117,22 @@ def report(errors: Sequence[ApiError]) -> None:
 
 
 def _exit_on_error(error: OSError) -> NoReturn:
-    """For a file that cannot be used, and for a full disk behind standard output."""
+    """Print an OS error, such as an unusable file or a full disk behind standard output, and exit."""
     name = "" if error.filename is None else f"{error.filename}: "
     click.echo(f"hivemind: {name}{error.strerror or error}", err=True)
     if error.errno == errno.ENOSPC and error.filename is None:
-        # Python would report the rest of the output once more.
+        # Discard the buffered output, or Python would report the error again when it flushes at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     sys.exit(Exit.GENERAL)
 
 
 @contextmanager
 def translate_deploy_errors() -> Iterator[None]:
-    """Raise the errors of `hivemind.deploying` as those of click, which prints them and sets the exit code."""
+    """Convert the errors of `hivemind.deploying` to click exceptions, so that click prints them and exits."""
     try:
         yield
     except Exception as error:
-        # Imported here, because all commands import this module.
+        # Imported lazily, because every command imports this module.
         from hivemind.deploying.errors import DeployError, InvalidInput
 
         if not isinstance(error, DeployError):
@@ -141,7 +141,7 @@ def translate_deploy_errors() -> Iterator[None]:
 
 
 class ExitCodes(click.Group):
-    """The root command group: prints client errors to standard error, and exits with their codes."""
+    """The base of the root command group. It prints client errors to standard error, and sets the exit code."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -153,7 +153,7 @@ class ExitCodes(click.Group):
             click.echo(err=True)
             sys.exit(Exit.INTERRUPTED)
         except BrokenPipeError:
-            raise  # Click exits.
+            raise  # Click handles this and exits.
         except OSError as error:
             _exit_on_error(error)
         except BaseExceptionGroup as group:

@@ -1,4 +1,4 @@
-"""``hivemind help``: the help of commands, and the manual's pages."""
+"""The ``hivemind help`` command, which shows the help of commands and the pages of the manual."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hivemind.manual.terminal import page_text, topics_text
 from hivemind.terminal.table import compute_widths, lay_out_row
 
 _WIDEST = 100
-"""Longer lines are hard to read."""
+"""The maximum width of a manual page, because longer lines are hard to read."""
 _GAP = 2
 
 
@@ -75,7 +75,10 @@ def _list_topics(start: str) -> list[str]:
 
 
 def _means_command(root: click.Group, topic: Sequence[str]) -> bool:
-    """Tell a command from a term of the manual, which may begin like one, as "service discovery" does."""
+    """Return whether `topic` names a command rather than a term in the manual.
+
+    A term may start with a command's name, as "service discovery" does.
+    """
     first, *rest = canonicalise(root, topic)
     if first not in root.commands:
         return False
@@ -86,7 +89,7 @@ def _means_command(root: click.Group, topic: Sequence[str]) -> bool:
 
 
 def _make_hint(name: str, names: Sequence[str]) -> str:
-    """Return what the user may have meant: pages about the term, similar names, or pages that mention it."""
+    """Return a "Did you mean" hint: pages about the term, similar names, or pages that mention it."""
     similar = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
     near = list(dict.fromkeys([*search_index(name)[:2], *similar])) or search_text(name)
     return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
@@ -102,7 +105,7 @@ def _print(page: Page) -> None:
 
 
 def _format_columns(rows: Sequence[Sequence[str]], width: int) -> list[str]:
-    """Return a table, with lines between its rows where cells are folded."""
+    """Format rows as a table. If any cell wraps, the rows are separated by blank lines."""
     widths = compute_widths(rows, width - _GAP * (len(rows[0]) - 1))
     folded = [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in rows]
     rule = (" " * _GAP).join("-" * each for each in widths)

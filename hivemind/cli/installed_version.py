@@ -1,4 +1,4 @@
-"""The version of this program."""
+"""Reads the installed version of Hivemind."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ _METADATA = re.compile(r"hivemind-([^-]+)\.dist-info")
 
 
 def read_installed_version() -> str:
-    """As `importlib.metadata` finds it, whose import would take most of the time of ``hivemind --version``."""
+    """Return the installed version, as `importlib.metadata` would.
+
+    That module is only the fallback, because importing it would take most of the run time of ``hivemind --version``.
+    """
     for folder in sys.path:
         with suppress(OSError):
             for name in os.listdir(folder or "."):

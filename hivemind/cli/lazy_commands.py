@@ -1,4 +1,4 @@
-"""Commands whose modules are imported when they are needed, so that each run imports only those of one command."""
+"""Lazy loading of CLI commands, so that each run imports only the modules of the command that it executes."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ import click
 
 
 class LazyCommands(dict[str, click.Command]):
-    """The commands of a group by name.
+    """A group's commands by name, each of which is imported on first access.
 
     Args:
-        places: name → module below `hivemind.cli`, and the command's name there, as in ``help:help_command``.
+        places: maps each name to a module below `hivemind.cli` and an attribute in it, as in ``help:help_command``.
 
     Attributes:
-        prepare: is called with each command's name and the command, before it is used first.
+        prepare: called with each command's name and the command, before its first use.
     """
 
     def __init__(self, places: Mapping[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""``hivemind``, the root of all commands."""
+"""The root ``hivemind`` command, and the CLI's entry point."""
 
 from __future__ import annotations
 
@@ -52,5 +52,5 @@ def cli() -> None:
 
 def main() -> None:
     protect_terminal()
-    # On Windows, click would expand * and $NAME, also in quotes, as in a schedule or a container's command.
+    # On Windows, click would expand * and $NAME even inside quotes, which would break schedules and container commands.
     cli(prog_name="hivemind", windows_expand_args=False)

@@ -1,4 +1,7 @@
-"""Synonyms for commands, and suggestions by meaning. Whole commands of other tools are in compat/."""
+"""Resolves synonyms for CLI commands, such as kubectl's names, and suggests equivalent commands.
+
+Translations of other tools' complete commands are in compat/.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from hivemind.cli.exits import ExitCodes, report
 from hivemind.terminal.remarks import Exit, warn
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
-"""Verbs of one meaning. A group has at most one of a line, and the others mean it."""
+"""Sets of synonymous verbs. A command group defines at most one verb of each set, and the others are its aliases."""
 _NOUNS = {
     "addresses": "address",
     "cj": "job",
@@ -48,24 +51,24 @@ _NOUNS = {
     "sts": "app",
     "svc": "service",
 }
-"""kubectl's names for resources, and irregular plurals."""
+"""Maps kubectl's resource names, and irregular plurals, to Hivemind's command groups."""
 _KUBECTL = ("get", "describe", "delete")
-"""Verbs that come before the resource."""
+"""kubectl's verbs that precede the resource type."""
 _TOOLS = {"docker": (), "docker-compose": ("compose",), "k3s": (), "kubectl": (), "nomad": (), "podman": ()}
-"""Names of tools that users type with the rest of the command → the command's first words."""
+"""Maps a tool name that users may type before a command, such as `docker`, to the words that replace it."""
 _SHARED = ("-n", "--namespace", "--context", "-o", "--output")
 _WITH_SWITCHES = ("apply", "delete", "describe", "drain", "get", "logs", "rollout", "scale", "set", "stack", "wait")
-"""Commands of kubectl and docker whose switches may have values: ``--timestamps=true``."""
+"""Commands of kubectl and docker whose boolean flags may have values, as in ``--timestamps=true``."""
 _KUBECTL_SETS = frozenset(("env", "image", "resources"))
 _ON, _OFF = re.compile(r"^(--[a-z-]+|-[a-z])=true$"), re.compile(r"(--[a-z-]+|-[a-z])=false")
 _OF_DELETE = re.compile(r"--(ignore-not-found|now|force|(cascade|grace-period)=\S+)")
-"""Flags of kubectl's ``delete`` and ``drain``: containers have a grace period of their own."""
+"""Flags of kubectl's ``delete`` and ``drain`` that are dropped. Containers have their own grace period."""
 _MAY_LACK = "hivemind.may-lack"
-"""The key in click's `meta` of whether it is a success to delete what does not exist."""
+"""The key in click's `meta` that makes deleting a nonexistent object count as success."""
 
 
 class Words(ExitCodes):
-    """The root command group: knows synonyms, and suggests commands by their meaning."""
+    """The root command group. It resolves synonyms, and suggests equivalents for other tools' commands."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -78,7 +81,7 @@ class Words(ExitCodes):
                 return args[0], group, []
         ctx.meta[TYPED] = tuple(args)
         if args[0] in _KUBECTL and not ctx.resilient_parsing:
-            # Imported here, as below, because all commands import this module.
+            # Imported lazily, like the imports below, because every command imports this module.
             from hivemind.cli.compat.kubectl import split_by_kind
 
             commands = split_by_kind(args, lambda kind: _find_kubectl_noun(self, kind) is not None)
@@ -92,8 +95,11 @@ class Words(ExitCodes):
         return super().resolve_command(ctx, args)
 
     def _translate(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Return the words of the command here. Raises click.UsageError with the answer for those that have none."""
-        # The arguments of a container's command, as for `set`, are text.
+        """Translate `args` to Hivemind's own command words.
+
+        Raises click.UsageError with an explanation if the command has no equivalent.
+        """
+        # Do not rewrite the arguments of a container's command, such as those that `set` takes.
         if args[0] in _WITH_SWITCHES and (args[0] != "set" or ("--" not in args and _KUBECTL_SETS.intersection(args))):
             args = [_ON.sub(r"\1", word) for word in args if not _OFF.fullmatch(word)]
         if args[0] in ("delete", "drain", "rm"):
@@ -111,11 +117,11 @@ class Words(ExitCodes):
             for text in () if ctx.resilient_parsing else known.warnings:
                 warn(text)
         if ctx.resilient_parsing and args[0] == "get" and len(args) > 1:
-            args = ["describe", *args[1:]]  # whose names can be completed
+            args = ["describe", *args[1:]]  # unlike `get`, this completes names
         return canonicalise(self, args)
 
     def _explain_missing_kind(self, args: Sequence[str]) -> str:
-        """Return the message for a command of kubectl without a kind that exists here."""
+        """Return the error for a kubectl command whose resource kind is missing or does not exist in Hivemind."""
         kinds = "`hivemind help --all` lists the kinds of resources"
         if len(args) < 2 or args[1].startswith("-"):
             return f"expected a kind after {args[0]!r}, such as `hivemind {args[0]} pods`; {kinds}"
@@ -126,7 +132,7 @@ class Words(ExitCodes):
 
         Without a command, print the help as `--help` does, so that it can be piped into a pager.
         """
-        # The flags after `kubectl` are those of this command.
+        # Drop a leading tool name such as `kubectl`, so that the flags after it apply to the root command.
         return super().parse_args(ctx, _drop_tool(args) if args or ctx.resilient_parsing else ["--help"])
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -149,7 +155,7 @@ class Words(ExitCodes):
         click.Command.format_options(self, ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Describe the main commands."""
+        """Write the list of the main commands."""
         width = max(len(name) for commands in MAIN_COMMANDS.values() for name in commands)
         for heading, commands in MAIN_COMMANDS.items():
             with formatter.section(heading):
@@ -170,7 +176,7 @@ def _drop_tool(words: list[str]) -> list[str]:
 
 
 class _Several(click.Command):
-    """Commands for several kinds of resources, one after another."""
+    """Runs the commands for several resource kinds in sequence, as in kubectl's comma-separated kinds."""
 
     def __init__(self, commands: Sequence[list[str]]) -> None:
         super().__init__(commands[0][0])
@@ -182,7 +188,7 @@ class _Several(click.Command):
         assert ctx.parent is not None
         root = ctx.parent.command
         assert isinstance(root, Words)
-        # All words are understood before the first command runs.
+        # Resolve all commands before running the first.
         found = [root.resolve_command(ctx.parent, words) for words in self._commands]
         deletes = self.name == "delete"
         if deletes:
@@ -198,15 +204,17 @@ class _Several(click.Command):
             except ApiError as error:
                 if not deletes:
                     raise
-                # A service may have gone with its app.
+                # A service may already have been deleted together with its app.
                 if not (place and name == "service" and error.status == 404):
                     errors.append(error)
         report(errors)
 
 
 def _translate_known(words: Sequence[str]) -> Meaning | None:
-    """Return the meaning of words of other tools, which may have flags of all commands, such as ``-n shop``, at any
-    place."""
+    """Translate another tool's command, or return None if it is not known.
+
+    Global flags, such as ``-n shop``, may appear at any position.
+    """
     known = _translate_flags(words) or translate_habit(words)
     if known is not None and known.words:
         return known
@@ -221,7 +229,7 @@ def _translate_known(words: Sequence[str]) -> Meaning | None:
 
 
 def _translate_flags(words: Sequence[str]) -> Meaning | None:
-    """Return the meaning of commands whose flags have another form here."""
+    """Translate a Swarm or kubectl command whose flags have a different form in Hivemind."""
     if words[0] == "service":
         from hivemind.cli.compat.swarm import translate_swarm
 
@@ -234,7 +242,7 @@ def _translate_flags(words: Sequence[str]) -> Meaning | None:
 
 
 def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
-    """Return `words`, the arguments of the command `root`, with its own names for nouns and verbs.
+    """Replace synonyms in `words`, the arguments of `root`, with the canonical resource types and verbs.
 
     ``nodes`` and ``get nodes`` become ``node ls``, and ``app rm web`` becomes ``app delete web``.
     """
@@ -256,12 +264,12 @@ def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
 
 
 def _find_kubectl_noun(root: click.Group, word: str) -> str | None:
-    """Find a noun as `_find_noun` does, but take a deployment of kubectl for an app."""
+    """Like `_find_noun`, but map kubectl's deployments to apps."""
     return "app" if word.removesuffix("s") == "deployment" else _find_noun(root, word)
 
 
 def _find_noun(root: click.Group, word: str) -> str | None:
-    """Return the command group that `word`, perhaps in the plural, means."""
+    """Return the name of the command group that `word` refers to, or None. The word may be a plural."""
     singular = word.removesuffix("s")
     for name in (word, singular, _NOUNS.get(word), _NOUNS.get(singular)):
         if name is not None and isinstance(root.commands.get(name), click.Group):

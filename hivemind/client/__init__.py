@@ -1,4 +1,4 @@
-"""The Python client of Hivemind's API, which the CLI and the tests use, too.
+"""The Python client for Hivemind's API. The CLI and the tests use it too.
 
 async with Client("http://10.0.0.1:4483", "http://10.0.0.2:4483", credentials=Token("…")) as client:
     await client.deploy({"name": "web", "image": "nginx", "replicas": 2})
@@ -12,32 +12,32 @@ with SyncClient("http://10.0.0.1:4483") as client:
     for app in client.apps(sort="created_at").items:
         …
 
-With the cluster's CA, a client uses TLS and accepts only the cluster's nodes:
+Given the cluster's CA, a client uses TLS and accepts only the cluster's nodes:
 
 ca = fetch_ca("https://10.0.0.1:4483", fingerprint="l3jv…")  # as `hivemind admin ca --fingerprint` prints it
 client = SyncClient("https://10.0.0.1:4483", "https://10.0.0.2:4483", ca=ca)
 
-A failed request is repeated at the next server. Writes carry an Idempotency-Key, so a repeated one takes effect once.
+A failed request is retried on the next server. Writes carry an Idempotency-Key, so a retry takes effect only once.
 
-An update replaces a whole spec. To change one setting, change the spec that the cluster has; settings that only a newer
-server knows stay as they are:
+An update replaces the whole spec. To change one setting, fetch the current spec and modify it. This preserves settings
+that only a newer server knows:
 
-spec = await client.app_spec("web")  # of a job or a backup schedule: `spec` of `job()` and `backup_schedule()`
+spec = await client.app_spec("web")  # for a job or a backup schedule: `spec` of `job()` and `backup_schedule()`
 await client.update_app({**spec, "image": "nginx:1.27"})
 
 client.py       `Client`; sync_client.py: `SyncClient`
-plain.py        a client for short commands, with http_connection.py: its sockets; http_messages.py: their data
-_async/         the operations and the transport; _sync/: the same for `SyncClient`, generated from it
-models/         the types of the answers
-specs.py        what can be deployed or run
-credentials.py  tokens and passwords; trust.py: accepted certificates; pinning.py: those of one cluster's nodes
-address.py      URLs and their queries; named_paths.py: where they have a namespace
-failover.py     whether, where and when a failed request is tried again; pause.py: waits for that
-continuity.py   what the clients of one long command share, so that it survives an outage
-answers.py      decodes answers; sse.py: Server-Sent Events; multiplexed.py: streams of stdout and stderr
-events.py       the events of one server
-exec.py         a command in a container (trio only)
-errors.py       the errors of all calls
+plain.py        a lightweight client for short commands; http_connection.py, http_messages.py: its HTTP/1.1 code
+_async/         the API methods and the transport; _sync/: the blocking version, generated from _async/
+models/         the response types
+specs.py        the types accepted as app and job specs
+credentials.py  tokens and passwords; trust.py: trusted certificates; pinning.py: pinning a cluster's CA
+address.py      builds request URLs; named_paths.py: the paths that take a namespace
+failover.py     the retry and failover policy; pause.py: sleeping between retries
+continuity.py   state shared by the clients of one long command, so that it survives an outage
+answers.py      decodes responses; sse.py: Server-Sent Events; multiplexed.py: stdout and stderr streams
+events.py       streams the events of one server
+exec.py         runs a command in a container (trio only)
+errors.py       the client's exceptions
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Import the client on first use: its HTTP library and models would slow ``hivemind --help`` down."""
+    """Import the clients lazily, because their HTTP library and models would slow down ``hivemind --help``."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(importlib.import_module(f"{__name__}.{_MODULES[name]}"), name)

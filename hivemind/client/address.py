@@ -1,4 +1,4 @@
-"""URLs of requests: a path below ``/api`` with the parameters of its query."""
+"""Build the URLs of API requests from a path under ``/api`` and query parameters."""
 
 from __future__ import annotations
 
@@ -12,29 +12,30 @@ from hivemind.client.named_paths import NOUNS, OTHERS
 if TYPE_CHECKING:
     from hivemind.client.models import Scalar
 
-# Not compiled here: that takes longer than a request, and most requests need none of them.
+# These patterns are not precompiled: compiling takes longer than a request, and most requests need none of them.
 _QUALIFIED = rf"^({'|'.join(NOUNS)})/([a-z0-9._-]+)%2F(?=[a-z0-9._-]+(/|$))"
 _CONTAINER = r"(/containers/|/health/container/)(?:([a-z0-9._-]+)%2F)?([^/]+)(/.*)?"
 _CONTAINER_ID = r".+\.\d+\.(?!\d{1,9}$)[0-9a-f]+"
-"""Containers also have short names, such as ``web-1``, which are unique in a namespace."""
+"""Matches a full container ID, as opposed to a short name such as ``web-1``, which needs a namespace."""
 _WITH_NAMES = rf"({'|'.join(NOUNS)})(/.*)?|{'|'.join(OTHERS)}"
 
 USER_AGENT = "hivemind-client"
-"""By this name, nodes give reads and WebSockets a larger rate limit."""
+"""The client's User-Agent. Nodes give it a higher rate limit for reads and WebSockets."""
 
 
 def path_part(text: str) -> str:
-    """`text` escaped as a variable of a path."""
-    # Unescaped, these would lead to the resource above: from a run to its job.
+    """Percent-encode `text` for use as one segment of a URL path."""
+    # Unescaped dot segments would resolve to a parent resource, such as a run's job.
     return text.replace(".", "%2E") if text in (".", "..") else quote(text, safe="")
 
 
 def address(server: str, path: str, params: Mapping[str, Scalar] = {}, namespace: str | None = None) -> str:
-    """The URL of `path` at `server`. `params` are added to the query that `path` may already have.
+    """Return the URL of the API path `path` on `server`, with `params` appended to any existing query.
 
-    A name in both is sent twice, which the API refuses. Parameters that are None are left out; booleans are ``true``
-    and ``false``. The quoted name ``shop/web`` in `path` becomes `web` with ``?namespace=shop``. `namespace` is added
-    to operations that find rows by name, unless the request has one.
+    A parameter that is in both is sent twice, which the API rejects. None values are omitted, and booleans become
+    ``true`` or ``false``. An encoded qualified name in `path`, such as ``shop/web``, becomes `web` with
+    ``?namespace=shop``. `namespace` is added to operations that look up resources by name, unless the request already
+    has one.
     """
     added = {
         name: str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,4 +1,4 @@
-"""Decodes HTTP responses; no I/O."""
+"""Decode the API's HTTP responses into results or errors. Does no I/O."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 RETRYABLE = frozenset({429, 502, 503, 504})
-"""Statuses after which a request is repeated. A write that was answered 504 may have taken effect; its Idempotency-Key
-makes the API answer the repeated request with the outcome of the first."""
+"""The HTTP statuses on which a request is retried.
+
+A write that got a 504 may have taken effect. Its Idempotency-Key makes the API return the original outcome to the
+retry.
+"""
 COME_AGAIN = RETRYABLE
-"""The name in version 0.2.0."""
+"""An alias of `RETRYABLE`, kept for compatibility with version 0.2.0."""
 
 
 class Answer(Protocol):
-    """An answer that was read, as httpx has it."""
+    """A fully read HTTP response: the subset of httpx's response interface that the client uses."""
 
     @property
     def status_code(self) -> int: ...
@@ -37,7 +40,7 @@ class Answer(Protocol):
 
 
 class Response(Struct, frozen=True):
-    """A successful answer: its `data`, its ETag, and the headers X-Hivemind-Index, -Leader and -Stale."""
+    """A successful API response: its `data`, its ETag, and the X-Hivemind-Index, -Leader and -Stale headers."""
 
     data: Any
     index: int | None
@@ -47,7 +50,7 @@ class Response(Struct, frozen=True):
 
 
 def response_of(answer: Answer) -> Response:
-    """The successful answer in `answer`. Raises ApiError."""
+    """Convert an HTTP response to a `Response`. Raises ApiError if the request failed."""
     content = checked(answer)
     index = answer.headers.get("X-Hivemind-Index")
     return Response(
@@ -60,7 +63,7 @@ def response_of(answer: Answer) -> Response:
 
 
 def checked(answer: Answer) -> dict[str, Any]:
-    """The JSON object of a successful answer. Raises ApiError for any other."""
+    """Return the JSON body of a successful response. Raises ApiError for any other response."""
     try:
         content = answer.json()
     except ValueError as error:
@@ -85,7 +88,10 @@ def retry_after_s(answer: Answer) -> float:
 
 
 def typed(data: Any, kind: type[T]) -> T:
-    """`data` as a `kind`. Raises UnexpectedAnswer if it is none, as with a server of another version."""
+    """Convert `data` to the type `kind`.
+
+    Raises UnexpectedAnswer if it does not fit, which can happen with a server of another version.
+    """
     try:
         return msgspec.convert(data, kind)
     except msgspec.ValidationError as error:
@@ -93,7 +99,7 @@ def typed(data: Any, kind: type[T]) -> T:
 
 
 def page_of(data: Any, key: str, kind: type[T]) -> Page[T]:
-    """The part of a list that is answered under `key`. Raises UnexpectedAnswer."""
+    """Convert a paginated response, whose items are under `key`, to a `Page`. Raises UnexpectedAnswer."""
     from hivemind.client.models import Page
 
     pages = data.get("pagination") or {}

@@ -1,4 +1,4 @@
-"""The asynchronous client."""
+"""The asynchronous client for Hivemind's API."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ if TYPE_CHECKING:
 
 
 class Client(AsyncMethods):
-    """The client for trio and asyncio, used in an ``async with`` statement."""
+    """The API client for trio and asyncio. Use it in an ``async with`` statement."""
 
 
 def __getattr__(name: str) -> Any:
-    """Import `SyncClient` on first use: programs for version 0.2.0 take it from this module."""
+    """Import `SyncClient` lazily, for programs written for version 0.2.0, which import it from this module."""
     if name != "SyncClient":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from hivemind.client.sync_client import SyncClient

@@ -1,4 +1,4 @@
-"""What the clients of one long command share, so that it survives an outage of its node; no I/O."""
+"""State shared by the API clients of one long CLI command, so that it survives a node outage. Does no I/O."""
 
 from __future__ import annotations
 
@@ -7,21 +7,22 @@ from collections.abc import Callable, Mapping, Sequence
 from hivemind.client.errors import ApiError, ServerUnreachable, UntrustedServer, is_stale
 
 OUTAGE_S = 300.0
-"""How long a command waits for its cluster: enough for the reboot of a machine."""
+"""How long a command waits for an unreachable cluster. This is long enough for a machine to reboot."""
 _INDEX = "X-Hivemind-Index"
 
 
 class Continuity:
-    """Once a command has had a current response, its requests wait through outages and accept no older state.
+    """Tracks a command's contact with the cluster, so that it can wait out outages and never read older state.
 
-    A command that begins during an outage fails quickly, and may read stale state.
+    Both guarantees start with the first up-to-date response. A command that starts during an outage fails quickly, and
+    may read stale state.
 
     Attributes:
-        report: gets remarks for the user.
-        list_spares: returns further nodes of the cluster.
-        has_contact: whether a node has sent a current response, and no request has given up since.
-        server: the node that has sent the last one.
-        index: the highest log index in such a response.
+        report: called with messages for the user.
+        list_spares: returns other nodes of the cluster to fail over to.
+        has_contact: whether a node has sent an up-to-date response, and no request has given up since.
+        server: the node that sent the latest up-to-date response.
+        index: the highest Raft log index in any up-to-date response.
     """
 
     def __init__(self, report: Callable[[str], None], list_spares: Callable[[], Sequence[str]] = tuple) -> None:
@@ -33,7 +34,10 @@ class Continuity:
         self._has_warned = False
 
     def record(self, server: str, headers: Mapping[str, str]) -> None:
-        """Note a response that the command uses."""
+        """Record the node and log index of a response that the command accepts.
+
+        Warn once if the node has no leader.
+        """
         if not is_stale(headers):
             if (index := read_index(headers)) is not None:
                 self.has_contact, self.server, self.index = True, server, max(self.index, index)
@@ -43,7 +47,7 @@ class Continuity:
 
 
 def read_index(headers: Mapping[str, str]) -> int | None:
-    """Return the log index of a response; None if it comes from a proxy, and not from a node."""
+    """Return a response's Raft log index, or None if the response came from a proxy rather than a node."""
     text = headers.get(_INDEX, "")
     return int(text) if text.isdecimal() else None
 
@@ -56,5 +60,5 @@ def is_outage(error: ApiError | ServerUnreachable) -> bool:
 
 
 def is_rate_limit(error: ApiError) -> bool:
-    """Return whether a budget is used up. A lockout after wrong passwords has the same status."""
+    """Return whether the error is a rate limit, as opposed to a login lockout, which also has status 429."""
     return error.status == 429 and error.headers.get("X-RateLimit-Remaining") == "0"

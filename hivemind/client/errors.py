@@ -1,10 +1,10 @@
-"""The errors of all calls.
+"""The exceptions raised by the API client.
 
 ClientError
-├── ServerUnreachable   no server answered
-│   └── UntrustedServer one answered, but did not prove that it is a node of the pinned cluster
-├── UnexpectedAnswer    the answer does not fit its model
-└── ApiError            the API answered with an error: status, code and message
+├── ServerUnreachable   no server responded
+│   └── UntrustedServer a server responded, but did not prove that it is a node of the pinned cluster
+├── UnexpectedAnswer    the response does not match its expected type
+└── ApiError            the API returned an error: status, code and message
 """
 
 from __future__ import annotations
@@ -17,10 +17,12 @@ class ClientError(Exception):
 
 
 class ServerUnreachable(ClientError):
-    """No connection, or it broke before the answer. In the second case a write may have taken effect.
+    """The connection could not be made, or it broke before the response arrived.
+
+    If it broke, a write may have taken effect.
 
     Attributes:
-        refused: whether there was no connection.
+        refused: True if no connection was made.
     """
 
     def __init__(self, message: str, *, refused: bool = False) -> None:
@@ -29,14 +31,14 @@ class ServerUnreachable(ClientError):
 
 
 class UntrustedServer(ServerUnreachable):
-    """The server did not prove that it is a node of the cluster whose CA is pinned. It has received no request."""
+    """The server did not prove that it belongs to the cluster whose CA is pinned. No request was sent to it."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, refused=True)
 
 
 def untrusted(server: str, error: BaseException) -> UntrustedServer | None:
-    """The error for a failed connection to a pinned cluster; None unless the TLS handshake was the cause."""
+    """Convert a failed TLS handshake with a pinned cluster to `UntrustedServer`. Return None for other errors."""
     import ssl
 
     cause: BaseException | None = error
@@ -50,20 +52,23 @@ def untrusted(server: str, error: BaseException) -> UntrustedServer | None:
 
 
 def perhaps_tls(server: str, reason: str) -> str:
-    """`reason`, why the answer of `server` was not HTTP, with the most frequent cause."""
+    """Append a hint about TLS to the error text `reason`, if `server` is an http:// URL.
+
+    Using http:// with a TLS server is the most common cause of a response that is not valid HTTP.
+    """
     return f"{reason} Does it use TLS? Then its URL starts with https://" if server.startswith("http://") else reason
 
 
 class UnexpectedAnswer(ClientError):
-    """A field of the answer is missing or has another type."""
+    """A field of the response is missing or has the wrong type."""
 
 
 class ApiError(ClientError):
-    """The API answered with ``"success": false``.
+    """The API returned an error response (``"success": false``).
 
     Attributes:
-        after_s: when the server wants to be asked again.
-        headers: those of the response.
+        after_s: the seconds to wait before a retry, from the Retry-After header.
+        headers: the response headers.
     """
 
     def __init__(
@@ -78,10 +83,13 @@ class ApiError(ClientError):
 
     @property
     def stale(self) -> bool:
-        """Whether the node's state may be out of date, so that a 404, for example, is unconfirmed."""
+        """Whether the node's state may be out of date. If so, an error such as a 404 may be wrong."""
         return is_stale(self.headers)
 
 
 def is_stale(headers: Mapping[str, str]) -> bool:
-    """Whether a response comes from a state that may be out of date. Nodes before 0.6.0 only name no leader."""
+    """Return whether a response may be based on stale state.
+
+    Nodes before 0.6.0 signal this only with an empty leader header.
+    """
     return headers.get("X-Hivemind-Stale") == "true" or headers.get("X-Hivemind-Leader") == ""

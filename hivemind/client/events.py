@@ -1,4 +1,4 @@
-"""Events as one function, for callers that need no other method of the client."""
+"""A standalone function that streams cluster events, for callers that need nothing else from the client."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ __all__ = ["ClientEvent", "follow"]
 async def follow(
     server: str, credentials: Credentials | None, params: Mapping[str, str], since: str | None, *, ca: str | None = None
 ) -> AsyncGenerator[ClientEvent, None]:
-    """Stream the events after `since`, by default only new ones. `params` may have `types` and `resources`, separated
-    by commas. See `Client.events`, and `Client` for `ca`."""
+    """Stream the events after the event ID `since`, or only new events if it is None.
+
+    `params` may contain `types` and `resources`, as comma-separated lists. See `Client.events`, and see `Client` for
+    `ca`.
+    """
     types, resources = (tuple(filter(None, params.get(name, "").split(","))) for name in ("types", "resources"))
     async with Client(server, credentials=credentials, ca=ca) as client:
         async for event in client.events(types=types, resources=resources, since=since):

@@ -1,4 +1,4 @@
-"""Runs a command in a container, or connects to one of its ports, over a WebSocket; trio only.
+"""Run a command in a container, or connect to one of its ports, over a WebSocket. Works only under trio.
 
 The first byte of a binary message is the channel. Text messages are JSON. See api/containers/exec_socket.py.
 """
@@ -24,10 +24,10 @@ from hivemind.client.trust import trusted, urls_for
 
 CONNECT_TIMEOUT_S = 10.0
 _BUSY_TIMEOUT_S = 60.0
-"""For the answer of a server that has just passed `_verify`, and so is known to run."""
+"""The longer connect timeout for a server that has just passed `_verify`, and is therefore known to be up."""
 _TOO_MANY_REQUESTS = 429
 _RETRY_FOR_S, _PAUSE_S = 10.0, 1.0
-"""As long as other requests of a client wait for the limit of requests."""
+"""How long and how often to retry when rate limited. The total matches that of the client's other requests."""
 _STDIN = b"\0"
 _CHANNELS = {1: "stdout", 2: "stderr"}
 
@@ -38,7 +38,7 @@ class TerminalSize(Struct, frozen=True):
 
 
 class Output(Struct, frozen=True):
-    """Output of the command. `channel` is ``stdout`` or ``stderr``; a terminal has only ``stdout``."""
+    """A chunk of the command's output. `channel` is ``stdout`` or ``stderr``; a terminal has only ``stdout``."""
 
     channel: str
     data: bytes
@@ -60,7 +60,7 @@ class _Refusal(Struct, frozen=True):
 
 
 class ExecSession:
-    """A running command, or a connection to a port. Input that is sent after its end is dropped."""
+    """A running command or a forwarded port connection. Input sent after it has ended is dropped."""
 
     def __init__(self, socket: WebSocketConnection) -> None:
         self._socket = socket
@@ -78,11 +78,14 @@ class ExecSession:
         try:
             await self._socket.send_message(message)
         except ConnectionClosed:
-            # `receive` raises with the reason.
+            # The next `receive` raises an error with the reason.
             return
 
     async def receive(self) -> Output | Ended:
-        """The next output, or the end. Raises ServerUnreachable if the connection ends before the command."""
+        """Return the next chunk of output, or `Ended` when the command exits.
+
+        Raises ServerUnreachable if the connection closes before the command has ended.
+        """
         try:
             message = await self._socket.get_message()
         except ConnectionClosed as closed:
@@ -108,15 +111,15 @@ async def open_exec(
     workdir: str | None = None,
     ca: str | None = None,
 ) -> AsyncIterator[ExecSession]:
-    """Start `command` through the first of `servers` that answers. Leaving the context closes the connection.
+    """Start `command` in a container, through the first of `servers` that responds, and yield the session.
 
-    With `size` the command gets a terminal of that size. `container` names an init container or a sidecar.
-    `namespace` is that of a short `container_id`, such as ``web-1``. `user` and `workdir` are by default those of the
-    container. `ca` pins the cluster, as for `Client`.
+    Leaving the context closes the connection. With `size`, the command gets a terminal of that size. `container`
+    selects an init container or a sidecar. `namespace` is used to resolve a short `container_id`, such as ``web-1``.
+    `user` and `workdir` default to the container's own. `ca` pins the cluster's CA, as for `Client`.
 
     Raises:
-        ApiError: the API refused.
-        ServerUnreachable: no server answered.
+        ApiError: the API rejected the request.
+        ServerUnreachable: no server responded.
     """
     query = {"command": msgspec.json.encode(list(command)).decode()} if command else {}
     settings = {"container": container, "user": user, "workdir": workdir}
@@ -154,7 +157,7 @@ async def _opened(
     servers = urls_for(servers, ca)
     problem: Exception | None = None
     give_up_at, left = trio.current_time() + _RETRY_FOR_S, list(servers)
-    # The loop also takes the servers that are added meanwhile.
+    # Servers that are appended for a retry are visited by this loop too.
     for server in left:
         async with AsyncExitStack() as stack:
             try:
@@ -186,11 +189,12 @@ async def _opened(
 
 
 def _make_sends_harmless(socket: WebSocketConnection) -> None:
-    """Work around two faults of trio-websocket 0.12 at the end of a connection.
+    """Patch the socket's send method to work around two trio-websocket 0.12 bugs when a connection closes.
 
-    It answers a Ping after its own Close frame. wsproto refuses that, and the error of the reader's task reaches the
-    caller as `trio.Cancelled`. And if a frame cannot be sent because the server has hung up, it drops the messages that
-    have arrived, such as the exit code. Here, only the reader ends the connection, after it has read everything.
+    First, the library replies to a Ping after sending its own Close frame. wsproto rejects that, and the reader task's
+    error reaches the caller as `trio.Cancelled`. Second, if a frame cannot be sent because the server has hung up, the
+    library drops messages that it already received, such as the exit code. With the patch, only the reader closes the
+    connection, after it has read everything.
     """
 
     async def send(event: Event) -> None:
@@ -205,7 +209,9 @@ def _make_sends_harmless(socket: WebSocketConnection) -> None:
 
 
 async def _verify(server: str, ca: str) -> None:
-    """Try a TLS handshake, because trio-websocket hides why its own has failed, and leaves the socket open.
+    """Check the server's certificate with a separate TLS handshake.
+
+    When trio-websocket's own handshake fails, it hides the reason and leaks the socket.
 
     Raises OSError, trio.BrokenResourceError, trio.TooSlowError.
     """
@@ -222,7 +228,8 @@ async def _connected(
     """Open the WebSocket. Raises HandshakeError, trio.TooSlowError."""
     secure, _, rest = server.rstrip("/").removesuffix("/api").partition("://")
     headers = [] if credentials is None else [(b"Authorization", credentials.header.encode())]
-    # After its own `connect_timeout`, trio-websocket waits for its reader, which a late answer blocks for ever.
+    # Use our own timeout: after its `connect_timeout`, trio-websocket waits for its reader task, which a late response
+    # blocks forever.
     with trio.move_on_after(CONNECT_TIMEOUT_S if ca is None else _BUSY_TIMEOUT_S) as opening:
         async with open_websocket_url(
             f"{'wss' if secure == 'https' else 'ws'}://{rest}{path}",

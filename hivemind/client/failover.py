@@ -1,4 +1,4 @@
-"""Decides whether a failed request is repeated, at which server, and after how long; no I/O."""
+"""The client's retry policy: whether to retry a failed request, on which server, and when. Does no I/O."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 FIRST_PAUSE_S = 0.1
 LONGEST_PAUSE_S = 2.0
 STABLE_S = 1.0
-"""A stream that has lasted this long has worked, even without news, so its end begins new attempts."""
+"""A stream that stayed open this long counts as successful, even without data, which resets its retries."""
 
 
 class Failure(enum.Enum):
     """How a request failed.
 
     Attributes:
-        REFUSED: there was no connection, so the server did not get the request.
-        BROKEN: the connection broke before the answer.
-        BUSY: the server asked to repeat the request later.
+        REFUSED: no connection was made, so the server did not receive the request.
+        BROKEN: the connection broke before the response arrived.
+        BUSY: the server asked the client to retry later.
     """
 
     REFUSED = enum.auto()
@@ -36,7 +36,7 @@ def failure_of(error: ServerUnreachable) -> Failure:
 
 
 class Servers:
-    """The servers of a client. All requests go to the current one until it fails."""
+    """A client's list of servers. All requests go to the current server until it fails."""
 
     def __init__(self, urls: Sequence[str]) -> None:
         self.urls = tuple(dict.fromkeys(url.rstrip("/").removesuffix("/api") for url in urls))
@@ -49,7 +49,7 @@ class Servers:
         return self.urls[self._turn]
 
     def leave(self, url: str) -> None:
-        """Make the next server the current one, unless another request has left `url` already."""
+        """Switch to the next server, unless another request has already switched away from `url`."""
         if url == self.current:
             self._turn = (self._turn + 1) % len(self.urls)
 
@@ -60,10 +60,10 @@ class Servers:
 
 
 class Attempts:
-    """The attempts of one request, which end `retry_for_s` after the first failure.
+    """The retry state of one request. Retries stop `retry_for_s` seconds after the first failure.
 
-    If every server refuses the connection at the first attempt, they end at once. Otherwise each server gets an
-    attempt, even if one that is frozen has used up the time.
+    They stop immediately if every server refuses the connection on the first try. Otherwise each server is tried at
+    least once, even if a hung server has used up the time.
     """
 
     def __init__(self, servers: int, retry_for_s: float, rng: Random) -> None:
@@ -75,7 +75,7 @@ class Attempts:
         self._only_refusals = True
 
     def pause_s(self, failure: Failure, now_s: float, retry_after_s: float = 0.0) -> float | None:
-        """The pause before the next attempt, or None to give up."""
+        """Record a failure, and return the seconds to wait before the next attempt, or None to give up."""
         if self._deadline_s is None:
             self._deadline_s = now_s + self._retry_for_s
         self._failures += 1

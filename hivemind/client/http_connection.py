@@ -1,4 +1,4 @@
-"""HTTP/1.1 over a blocking socket."""
+"""A minimal HTTP/1.1 client connection over a blocking socket."""
 
 from __future__ import annotations
 
@@ -17,28 +17,29 @@ if TYPE_CHECKING:
     import ssl
 
 _NEXT_ADDRESS_S = 0.25
-"""How long the first of several addresses is tried before the others (RFC 8305, section 5)."""
+"""How long to try one of several addresses before moving on to the next (RFC 8305, section 5)."""
 _PIECE = 64 * 1024
 _VISIBLE = bytes(range(0x21, 0x7F))
 
 
 class Unconnected(OSError):
-    """There is no connection."""
+    """The connection could not be established."""
 
 
 class Headers(dict[str, str]):
-    """The headers of an answer by their names in lower case; `get` ignores case."""
+    """Response headers, keyed by lower-case name. `get` is case-insensitive."""
 
     def get(self, name: str, default: Any = None) -> Any:
         return super().get(name.lower(), default)
 
 
 class HttpConnection:
-    """A connection to the server of `url`, for one request after the other. `tls` is used for https.
+    """A connection to the server of `url`, which carries one request at a time.
 
-    A Unix socket has a URL such as unix:///run/docker.sock. `connected` is a socket that leads to the server already.
+    `tls` is used for https URLs. A Unix socket has a URL such as unix:///run/docker.sock. Pass `connected` to reuse a
+    socket that is already connected to the server.
 
-    Raises Unconnected. All methods raise one of `list_connection_errors` if the connection breaks.
+    The constructor raises Unconnected. If the connection breaks, methods raise an error from `list_connection_errors`.
     """
 
     def __init__(
@@ -66,9 +67,9 @@ class HttpConnection:
     def send(
         self, method: str, url: str, headers: Mapping[str, str], content: bytes | None, timeout_s: float | None
     ) -> tuple[int, Headers]:
-        """Sends a request, and returns the status and the headers of its answer. `pieces` reads the body."""
+        """Send a request, and return the response's status and headers. Call `pieces` to read the body."""
         parts = urlsplit(url)
-        # As in httpx: what users typed into a path may need quotes, and those that it has stay.
+        # As httpx does, percent-encode raw characters that users typed into a path, but keep existing escapes.
         target = quote(f"{parts.path}?{parts.query}" if parts.query else parts.path, safe=_VISIBLE)
         sent = {"Host": self._host, "Accept": "*/*", **headers}
         if content is not None:
@@ -76,13 +77,13 @@ class HttpConnection:
         data = format_head(method, target, sent) + (content or b"")
         self._socket.settimeout(timeout_s)
         with suppress(BrokenPipeError, ConnectionResetError):
-            # The server may answer before it has read the whole request.
+            # The server may respond before it has read the whole request.
             self._socket.sendall(data)
         status, found = self._answers.read_head(method)
         return status, Headers(found)
 
     def pieces(self) -> Iterator[bytes]:
-        """The body of the answer. After it, the connection takes the next request if `is_reusable`."""
+        """Iterate over the chunks of the response body. Afterwards, another request may be sent if `is_reusable`."""
         return self._answers.read_body()
 
     @property
@@ -94,16 +95,16 @@ class HttpConnection:
 
 
 def has_proxy() -> bool:
-    """Whether the environment names a proxy, which `HttpConnection` would not use."""
+    """Return whether the environment configures a proxy. `HttpConnection` does not support proxies."""
     return any(
         value and name.lower().endswith("_proxy") and name.lower() != "no_proxy" for name, value in os.environ.items()
     )
 
 
 def connect_to(host: str, port: int, timeout_s: float) -> socket.socket:
-    """Open a TCP connection to the first address of `host` that answers. Raises Unconnected."""
+    """Open a TCP connection to the first address of `host` that accepts it. Raises Unconnected."""
     try:
-        # As bytes, since Python imports its tables for international names for any text.
+        # Pass bytes: with a str, Python would import its IDNA tables, which is slow.
         found = socket.getaddrinfo(host.encode("ascii"), port, type=socket.SOCK_STREAM)
     except OSError as error:
         raise Unconnected(str(error)) from error

@@ -1,6 +1,7 @@
-"""Formats requests and reads answers of HTTP/1.1 (RFC 9112), without sockets.
+"""Format HTTP/1.1 requests and parse responses (RFC 9112), independently of sockets.
 
-The import of h11 takes a fifth of a short command. So it is imported only for errors, which are h11's, as with httpx.
+This replaces h11, whose import takes a fifth of a short command's run time. h11 is imported only on failure, to raise
+the same errors as httpx does.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ _INCOMPLETE = "peer closed connection without sending complete message body"
 
 
 def list_connection_errors() -> tuple[type[Exception], ...]:
-    """Return the errors of a broken connection. Call it in the ``except`` clause: h11 comes with its first error."""
+    """Return the exception types that mean a broken connection.
+
+    Call this in the ``except`` clause itself, because h11 is not imported until its first error is raised.
+    """
     h11 = sys.modules.get("h11")
     return (OSError,) if h11 is None else (OSError, h11.ProtocolError)
 
@@ -36,11 +40,12 @@ def _is_token(text: bytes) -> bool:
 
 
 def format_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
-    """Return a request without its body.
+    """Return the request line and headers of an HTTP request.
 
     Raises:
-        h11.LocalProtocolError: a part would change the structure of the request, as a line break does.
-        UnicodeEncodeError: a part is not ASCII.
+        h11.LocalProtocolError: the method, target or a header has a character, such as a line break, that would alter
+        the request's structure.
+        UnicodeEncodeError: one of them is not ASCII.
     """
     if not _is_token(method.encode("ascii")):
         raise _make_error("Illegal method characters", is_ours=True)
@@ -58,15 +63,15 @@ def format_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
 
 
 class AnswerReader:
-    """Reads the answers of one connection: of each the head, and then the body.
+    """Parses the HTTP responses of one connection. For each, call `read_head` and then `read_body`.
 
-    All methods raise h11.RemoteProtocolError if an answer is malformed or breaks off, and the errors of `receive`.
+    All methods raise h11.RemoteProtocolError if a response is malformed or truncated. Errors from `receive` propagate.
 
     Args:
-        receive: returns the next data of the connection; b"" at its end.
+        receive: returns the next bytes from the connection, or b"" at EOF.
 
     Attributes:
-        is_reusable: whether the last answer was read to its end, and the server takes another request.
+        is_reusable: whether the last response was read completely and the server accepts another request.
     """
 
     def __init__(self, receive: Callable[[], bytes]) -> None:
@@ -78,7 +83,7 @@ class AnswerReader:
         self._stays_open = False
 
     def read_head(self, method: str) -> tuple[int, dict[str, str]]:
-        """Return the status and the headers, by their names in lower case, of the answer to a request with `method`."""
+        """Read a response's status and headers, keyed by lower-case name. `method` is the request's method."""
         self.is_reusable, status = False, 100
         while status < 200:
             version, status = self._read_status()
@@ -100,12 +105,12 @@ class AnswerReader:
         return status, dict(fields)
 
     def read_body(self) -> Iterator[bytes]:
-        """Yield the body's pieces as they arrive."""
+        """Yield the body's chunks as they arrive."""
         yield from self._body
         self.is_reusable = self._stays_open
 
     def _read_status(self) -> tuple[bytes, int]:
-        # A server with TLS answers with an alert, which has no end of a line to wait for.
+        # A TLS server replies with a binary alert, so do not wait for a line ending that never comes.
         if self._has_data() and self._data[self._position] <= ord(" "):
             raise _make_error("illegal request line")
         line = self._read_line("Server disconnected without sending a response.")
@@ -120,7 +125,7 @@ class AnswerReader:
         while line := self._read_line(if_ended):
             if (room := room - len(line)) < 0:
                 raise _make_error("Receive buffer too long")
-            if lines and line[0] in _BLANKS:  # an obsolete way to continue a value
+            if lines and line[0] in _BLANKS:  # obsolete line folding
                 lines[-1] += b" " + line.lstrip(_BLANKS)
             else:
                 lines.append(line)
@@ -160,7 +165,7 @@ class AnswerReader:
             yield self._take(len(self._data))
 
     def _read_line(self, if_ended: str) -> bytes:
-        """Return the next line without its end."""
+        """Return the next line without its line ending."""
         line = bytearray()
         while not line.endswith(b"\n"):
             if len(line) > _LONGEST_HEAD:
@@ -172,7 +177,7 @@ class AnswerReader:
         return bytes(line[:-1]).removesuffix(b"\r")
 
     def _has_data(self) -> bool:
-        """Wait for data that was not taken yet. False at the end of the connection."""
+        """Block until unread data is available. Return False at EOF."""
         if self._position == len(self._data):
             self._data, self._position = self._receive(), 0
         return bool(self._data)
@@ -184,7 +189,7 @@ class AnswerReader:
 
 
 def _find_length(fields: list[tuple[str, str]]) -> int | None:
-    """Return the Content-Length, which may be repeated; None if there is none."""
+    """Return the Content-Length, or None if there is none. Repeated headers must agree."""
     lengths = {each.strip(" \t") for name, value in fields if name == "content-length" for each in value.split(",")}
     if len(lengths) > 1:
         raise _make_error("conflicting Content-Length headers")

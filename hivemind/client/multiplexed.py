@@ -1,7 +1,7 @@
-"""Docker's stream of stdout and stderr.
+"""Parse Docker's multiplexed stream format, which interleaves stdout and stderr.
 
-A frame has the channel (1 or 2), three zero bytes, the length of the payload in 4 bytes, and the payload.
-In a followed log, channel 4 carries the cursor from which any node can resume it.
+A frame consists of the channel (1 or 2), three zero bytes, the payload length in 4 bytes, and the payload. When a log
+is followed, channel 4 carries a cursor, from which any node can resume the log.
 """
 
 from __future__ import annotations
@@ -17,17 +17,20 @@ _HEADER = struct.Struct(">BxxxI")
 _NAMES = {1: "stdout", 2: "stderr", 4: "cursor"}
 
 Piece = tuple[str, bytes]
-"""``stdout`` or ``stderr``, and the bytes that were written to it."""
+"""A chunk of output: the channel name, such as ``stdout`` or ``stderr``, and its bytes."""
 
 
 class Demultiplexer:
-    """Splits the bytes of such a stream into its payloads."""
+    """An incremental parser that splits a multiplexed stream into its payloads."""
 
     def __init__(self) -> None:
         self._buffer = b""
 
     def feed(self, data: bytes) -> list[Piece]:
-        """The payloads that `data` completes, without the empty ones, which are heartbeats."""
+        """Add received bytes, and return the payloads that are now complete.
+
+        Empty payloads are heartbeats and are skipped.
+        """
         buffer, start = self._buffer + data, 0
         pieces: list[Piece] = []
         while len(buffer) - start >= _HEADER.size:
@@ -43,11 +46,11 @@ class Demultiplexer:
 
 
 class LogCursor:
-    """The position in a followed log.
+    """Tracks the position in a followed log, so that the stream can be resumed after a disconnect.
 
     Attributes:
-        is_resumable: whether the present stream has sent a position, and not the end of the log. Nodes before 0.6.0
-            send neither.
+        is_resumable: whether the current stream has sent a position and has not signalled the end of the log. Nodes
+            before 0.6.0 send neither.
     """
 
     def __init__(self) -> None:
@@ -57,12 +60,16 @@ class LogCursor:
         self._must_resume = False
 
     def begin_stream(self) -> dict[str, str]:
-        """Return the header that requests the lines after those that `confirm` has returned."""
+        """Start a new stream, and return the request header that resumes after the output that `confirm` returned."""
         self._unconfirmed, self._must_resume = [], self.is_resumable
         return {"X-Hivemind-Log-Cursor": json.dumps(self._positions, separators=(",", ":"))}
 
     def confirm(self, piece: Piece) -> list[Piece]:
-        """Return output once its position is known, so that none is repeated after a break. Raises UnexpectedAnswer."""
+        """Process one chunk, and return the output that is now safe to show.
+
+        Output is buffered until a cursor covers it, so that nothing is repeated after a reconnect. Raises
+        UnexpectedAnswer if the node is too old to resume the log.
+        """
         if piece[0] == "cursor":
             progress = json.loads(piece[1])
             self._positions |= progress["cursor"]

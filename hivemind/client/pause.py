@@ -1,4 +1,4 @@
-"""Sleeping, for the asynchronous and for the blocking client."""
+"""The sleep functions that the async and the blocking client use between retries."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Pins a cluster's CA: the client then accepts the cluster's nodes under any name or address, and no other server.
+"""CA pinning: make the client trust one cluster's nodes, under any name or address, and no other server.
 
-The CA also signs certificates for the domains of apps, which any tenant can choose. So the client does not accept every
-certificate of the CA. In place of the host's name, it verifies `API_NAME`, which only the nodes' APIs have.
+The cluster's CA also signs certificates for app domains, which any tenant can choose, so a signature by the CA is not
+enough. Instead of the host name, the client verifies the name `API_NAME`, which only the nodes' API certificates
+contain.
 """
 
 from __future__ import annotations
@@ -18,30 +19,39 @@ from hivemind.client.errors import ClientError, ServerUnreachable, UntrustedServ
 from hivemind.client.http_connection import connect_to, has_proxy
 
 API_NAME = "api._hivemind"
-"""No domain of an app can be this name or cover it by a wildcard, because domains have no underscores."""
+"""The name in every node's API certificate.
+
+No app domain can equal it or match it with a wildcard, because domains contain no underscores.
+"""
 FINGERPRINT = re.compile(r"[a-z2-7]{52}")
 _TIMEOUT_S = 5.0
 
 
 _successors: dict[bytes, str] = {}
-"""By a pinned CA (DER), the CA that its cluster has rotated to (PEM). This process accepts the earlier one no more."""
+"""Maps a pinned CA (DER) to the CA that replaced it in a rotation (PEM).
+
+This process no longer trusts the old CA.
+"""
 _followers: list[Callable[[str, str], None]] = []
 
 
 def on_rotation(follow: Callable[[str, str], None]) -> None:
-    """Call `follow` with a pinned CA and its successor (both PEM), when a node shows that its cluster has a new CA."""
+    """Register a callback for CA rotations. It is called with the pinned CA and its successor, both in PEM."""
     if follow not in _followers:
         _followers.append(follow)
 
 
 def find_newest(ca: str) -> str:
-    """Return the CA (PEM) that this process has seen to follow `ca`; else `ca` itself."""
+    """Return the latest successor of `ca` (PEM) that this process has seen, or `ca` itself if there is none."""
     successor = _successors.get(ssl.PEM_cert_to_DER_cert(ca.strip())) if _successors else None
     return ca if successor is None else find_newest(successor)
 
 
 def _note_chain(tls: ssl.SSLSocket | ssl.SSLObject) -> None:
-    """Follow a rotation. After it, the chain of a verified node has the pinned CA, and ends with the new one."""
+    """Detect a CA rotation from a verified node's certificate chain, record it and notify the callbacks.
+
+    After a rotation, the chain still contains the pinned CA but ends with the new CA.
+    """
     context = tls.context
     if not isinstance(context, _PinnedContext) or context.ca is None or len(chain := _chain(tls)) <= 2:
         return
@@ -65,14 +75,20 @@ class _PinnedObject(ssl.SSLObject):
 
 
 class _PinnedContext(ssl.SSLContext):
-    """Asks for `API_NAME` and verifies it, whichever host the HTTP library names. `ca` is the pin, in PEM."""
+    """An SSL context that requests and verifies `API_NAME`, whichever host name the HTTP library passes.
+
+    `ca` is the pinned CA, in PEM.
+    """
 
     sslsocket_class = _PinnedSocket
     sslobject_class = _PinnedObject
     ca: str | None = None
 
     def _find_successor(self) -> ssl.SSLContext | None:
-        """A context cannot forget a CA, so another one makes the connections after a rotation."""
+        """Return a context for the successor CA if there was a rotation, else None.
+
+        A new context is needed because an SSL context cannot drop a trusted CA.
+        """
         if not _successors or self.ca is None:
             return None
         newer = (_successors.get(pinned) for pinned in self.get_ca_certs(binary_form=True))
@@ -81,7 +97,7 @@ class _PinnedContext(ssl.SSLContext):
     def wrap_socket(self, sock: socket.socket, *args: Any, **options: Any) -> ssl.SSLSocket:
         if (successor := self._find_successor()) is not None:
             return successor.wrap_socket(sock, *args, **options)
-        # As bytes, since Python imports its tables for international names for any text.
+        # Pass bytes: with a str, Python would import its IDNA tables, which is slow.
         return super().wrap_socket(sock, *args, **{**options, "server_hostname": API_NAME.encode()})
 
     def wrap_bio(
@@ -98,9 +114,9 @@ class _PinnedContext(ssl.SSLContext):
 
 
 def pinned_context(ca: str) -> ssl.SSLContext:
-    """A TLS context that accepts only the nodes of the cluster whose CA certificate (PEM) is `ca`.
+    """Return a TLS context that accepts only the nodes of the cluster whose CA certificate (PEM) is `ca`.
 
-    It follows when the cluster rotates its CA. Raises ClientError if `ca` is no certificate.
+    The context follows CA rotations. Raises ClientError if `ca` is not a certificate.
     """
     context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
     context.hostname_checks_common_name, context.ca = False, ca
@@ -112,8 +128,8 @@ def pinned_context(ca: str) -> ssl.SSLContext:
 
 
 def fingerprint(ca: str) -> str:
-    """The fingerprint of a CA certificate (PEM), as join tokens have it: SHA-256 in 52 characters of base32."""
-    # Imported here, because it takes longer than a request, and most commands compute no fingerprint.
+    """Return the fingerprint of a CA certificate (PEM), as in join tokens: SHA-256 in 52 base32 characters."""
+    # Imported lazily, because the import takes longer than a request and most commands need no fingerprint.
     import hashlib
 
     digest = hashlib.sha256(ssl.PEM_cert_to_DER_cert(ca.strip())).digest()
@@ -121,7 +137,7 @@ def fingerprint(ca: str) -> str:
 
 
 def secured(server: str) -> str:
-    """The URL of `server` with TLS. A node speaks both protocols at the same port."""
+    """Return the https:// form of the URL `server`. A node serves both HTTP and HTTPS on the same port."""
     url = urlsplit(server)
     if url.scheme != "http":
         return server
@@ -130,14 +146,15 @@ def secured(server: str) -> str:
 
 
 def fetch_ca(*servers: str, fingerprint: str) -> str:
-    """Get the cluster's CA certificate (PEM) from the first of `servers` that has it, for the argument `ca` of clients.
+    """Fetch the CA certificate (PEM) with this fingerprint from the first of `servers` that presents it.
 
-    `hivemind admin ca --fingerprint` on a node prints the fingerprint. This call blocks, and sends no credentials.
+    Pass the result as a client's `ca` argument. `hivemind admin ca --fingerprint` on a node prints the fingerprint.
+    This call blocks, and sends no credentials.
 
     Raises:
-        UntrustedServer: a server answered, but none has a CA with this fingerprint.
-        ServerUnreachable: no server answered.
-        ValueError: there is no server, or the fingerprint is malformed.
+        UntrustedServer: a server responded, but none has a CA with this fingerprint.
+        ServerUnreachable: no server responded.
+        ValueError: no server was given, or the fingerprint is malformed.
     """
     if not servers or FINGERPRINT.fullmatch(fingerprint) is None:
         raise ValueError(f"expected servers and a fingerprint of 52 characters of a-z and 2-7, got {fingerprint!r}")
@@ -152,7 +169,7 @@ def _fetch_ca(servers: Sequence[str], expected: str) -> str:
         except ServerUnreachable as error:
             problems.append(error)
             continue
-        # After a rotation, the earlier CAs vouch for the new one.
+        # Search the whole chain: after a rotation, it also has the earlier CAs, which authenticate the new one.
         if (ca := next((each for each in offered if fingerprint(each) == expected), None)) is not None:
             return ca
         found = f"the CA {fingerprint(offered[-1])}" if offered else "no TLS with a cluster's CA"
@@ -161,16 +178,16 @@ def _fetch_ca(servers: Sequence[str], expected: str) -> str:
 
 
 def offered_ca(server: str) -> str | None:
-    """The certificate (PEM) that `server` presents as its cluster's CA. Nothing about it is verified.
+    """Return the certificate (PEM) that `server` presents as its cluster's CA, without verifying it.
 
-    Returns None if the server speaks no TLS, or has another kind of certificate, as a reverse proxy does. Raises
+    Returns None if the server does not use TLS, or has a different kind of certificate, as a reverse proxy does. Raises
     ServerUnreachable.
     """
     return next(reversed(_list_offered(server)), None)
 
 
 def _list_offered(server: str) -> list[str]:
-    """Return the certificates (PEM) that follow that of a node's API; none for other servers."""
+    """Return the CA certificates (PEM) in a node's chain, unverified. The list is empty for other servers."""
     context = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
@@ -186,7 +203,7 @@ def _list_offered(server: str) -> list[str]:
 
 
 def accepts(context: ssl.SSLContext, server: str) -> bool:
-    """Whether `context` accepts the certificate of the https URL `server`. Raises ServerUnreachable."""
+    """Return whether `context` accepts the certificate of the https URL `server`. Raises ServerUnreachable."""
     try:
         with _connect(server) as connection, context.wrap_socket(connection, server_hostname=urlsplit(server).hostname):
             return True
@@ -197,13 +214,16 @@ def accepts(context: ssl.SSLContext, server: str) -> bool:
 
 
 def _connect(server: str) -> socket.socket:
-    """A connection to an https URL, through the proxy that the environment names for it. Raises OSError, ValueError."""
+    """Open a TCP connection for an https URL, through the environment's proxy if any.
+
+    Raises OSError or ValueError.
+    """
     url = urlsplit(server)
     host, port = url.hostname or "", url.port or 443
     if not host.isascii():
         host = host.encode("idna").decode()
     if has_proxy():
-        # Imported here, as they take long and few machines have a proxy.
+        # Imported lazily, because these imports are slow and few machines use a proxy.
         from http.client import HTTPConnection
         from urllib.parse import unquote
         from urllib.request import getproxies, proxy_bypass
@@ -223,7 +243,7 @@ def _connect(server: str) -> socket.socket:
 
 
 def _chain(tls: Any) -> list[bytes]:
-    """The server's certificates in DER. Before Python 3.13, only the inner object has a method for them."""
+    """Return the server's certificate chain in DER. Before Python 3.13, this needs the private `_sslobj`."""
     if hasattr(tls, "get_unverified_chain"):
         return list(tls.get_unverified_chain())
     return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in tls._sslobj.get_unverified_chain() or ()]

@@ -1,4 +1,7 @@
-"""A client for programs that end after a few requests: without httpx and an event loop, whose import takes longer."""
+"""A lightweight API client for programs that exit after a few requests.
+
+It avoids httpx and an event loop, which take longer to import than the requests take.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +32,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _GZIP = 31
-"""zlib's number for the format."""
+"""The zlib `wbits` value that selects the gzip format."""
 
 
 def is_plain(servers: Sequence[str], ca: str | None = None) -> bool:
-    """Whether `PlainClient` can reach `servers`. Proxies and rare forms of URLs need `Client`."""
+    """Return whether `PlainClient` can reach `servers`. Proxies and unusual URLs need the full `Client`."""
     if has_proxy():
         return False
     urls = [urlsplit(server) for server in servers]
@@ -43,7 +46,7 @@ def is_plain(servers: Sequence[str], ca: str | None = None) -> bool:
 
 
 def finished(work: Coroutine[Any, Any, T]) -> T:
-    """The result of a coroutine that awaits only methods of a `PlainClient`."""
+    """Run a coroutine without an event loop and return its result. It may await only `PlainClient` methods."""
     try:
         work.send(None)
     except StopIteration as end:
@@ -54,7 +57,10 @@ def finished(work: Coroutine[Any, Any, T]) -> T:
 
 
 class PlainClient(AsyncRequests):
-    """Sends requests over one blocking socket at a time, in a ``with`` statement. `finished` runs its coroutines."""
+    """An API client that sends requests over one blocking socket at a time.
+
+    Use it in a ``with`` statement, and run its coroutines with `finished`.
+    """
 
     _connection: HttpConnection | None = None
     _connected_to: str | None = None
@@ -70,7 +76,7 @@ class PlainClient(AsyncRequests):
             self._adopted.close()
 
     def adopt(self, connection: socket.socket | None) -> None:
-        """Use and close `connection`, a new TCP connection to the first server, in place of the first own one."""
+        """Take ownership of an unused TCP connection to the first server, and use it for the first request."""
         self._adopted = connection
 
     async def _send(
@@ -116,7 +122,7 @@ class PlainClient(AsyncRequests):
             self._connection, self._connected_to = connection, server
 
     def _connect(self, server: str, timeout_s: float = CONNECT_TIMEOUT_S) -> HttpConnection:
-        """The open connection, if it is to `server` and takes another request, else a new one."""
+        """Return the open connection if it is to `server` and can be reused, or else open a new one."""
         if self._connection is None or self._connected_to != server or not self._connection.is_reusable:
             self._disconnect()
             if self._tls is None and server.lower().startswith("https:"):
@@ -133,7 +139,7 @@ class PlainClient(AsyncRequests):
 
     @contextmanager
     def _reported(self, server: str) -> Iterator[None]:
-        """Raises ServerUnreachable in place of the errors of a connection."""
+        """Translate connection errors in the block to ServerUnreachable, and close the connection."""
         try:
             yield
         except list_connection_errors() as error:
@@ -147,7 +153,7 @@ class PlainClient(AsyncRequests):
 
 
 class _Answer(Struct, frozen=True):
-    """As httpx has it."""
+    """A fully read HTTP response, with the same interface as httpx's."""
 
     status_code: int
     headers: Mapping[str, str]

@@ -1,4 +1,4 @@
-"""Specs of apps, jobs and others: mappings, or Structs such as `AppSpec` and `JobSpec` of the daemon."""
+"""The types that the client accepts as specs: mappings, or Structs such as `AppSpec` and `JobSpec`."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ Spec = Mapping[str, Any] | NamedStruct
 
 
 def name_of(spec: Spec) -> str:
-    """The name of what `spec` describes: ``shop/web`` if the JSON of `spec` has a namespace.
+    """Return the resource name in `spec`, qualified as in ``shop/web`` if the spec's JSON has a namespace.
 
-    The JSON of a Struct leaves out `default`, so there the client's own namespace applies.
+    A Struct's JSON omits the namespace `default`, so in that case the client's own namespace applies.
     """
     if isinstance(spec, Mapping):
         name, namespace = spec["name"], spec.get("namespace")

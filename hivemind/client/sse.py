@@ -1,4 +1,4 @@
-"""Server-Sent Events, line by line (WHATWG HTML, 9.2.6)."""
+"""An incremental parser for Server-Sent Events (WHATWG HTML, 9.2.6)."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from msgspec import Struct
 
 
 class ClientEvent(Struct, frozen=True):
-    """An event, such as ``container_created``. `events` with this `id` as `since` continues after it, at any node.
+    """A cluster event, such as ``container_created``.
 
-    The type ``gap`` means that events were lost.
+    To resume after this event on any node, pass its `id` as the `since` argument of `events`. The type ``gap`` means
+    that events were lost.
     """
 
     id: str | None
@@ -29,12 +30,15 @@ class Lines:
         self._data: list[str] = []
 
     def split(self, data: bytes) -> list[str]:
-        """The lines that `data` completes. Unicode's other line separators, which JSON may contain, end no line."""
+        """Add received bytes, and return the lines that are now complete.
+
+        Only a newline ends a line. Other Unicode line separators do not, since JSON may contain them.
+        """
         *lines, self._rest = (self._rest + data).split(b"\n")
         return [line.decode().removesuffix("\r") for line in lines]
 
     def take(self, line: str) -> ClientEvent | None:
-        """The event that `line` completes, or None."""
+        """Process one line, and return the event that it completes, or None."""
         if not line:
             return self._complete()
         name, _, value = line.partition(":")
@@ -48,7 +52,7 @@ class Lines:
         return None
 
     def _complete(self) -> ClientEvent | None:
-        # Not before: a stream that breaks within an event must be resumed before that event.
+        # Advance the ID only now: if the stream breaks in the middle of an event, that event must be sent again.
         self.last_id = self._id
         name, data = self._name, "\n".join(self._data)
         self._name, self._data = "", []

@@ -1,4 +1,4 @@
-"""The blocking client, with the same methods as the asynchronous one."""
+"""The blocking API client, which has the same methods as the asynchronous client."""
 
 from __future__ import annotations
 
@@ -6,4 +6,4 @@ from hivemind.client._sync.methods import SyncMethods
 
 
 class SyncClient(SyncMethods):
-    """The client with blocking methods, used in a ``with`` statement and by one thread at a time."""
+    """The blocking API client. Use it in a ``with`` statement, and from one thread at a time."""

@@ -1,4 +1,4 @@
-"""The certificate authorities that a client trusts."""
+"""Choose the certificate authorities that the API client trusts: a pinned cluster CA or the system's."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ if TYPE_CHECKING:
 
 
 def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool | ssl.SSLContext:
-    """The argument `verify` of httpx: the pinned `ca`, else `authorities`, or none if no server uses TLS.
+    """Return the `verify` argument for httpx: the pinned `ca` if given, else the system's authorities.
 
-    Loading those of the system takes 30 ms of CPU, a third of the cost of a command such as `hivemind node ls`.
+    If no server uses TLS, no authorities are loaded. Loading the system's takes 30 ms of CPU, which is a third of the
+    cost of a command such as `hivemind node ls`.
     """
     import ssl
 
@@ -27,7 +28,10 @@ def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool
 
 
 def trusted(ca: str | None) -> ssl.SSLContext:
-    """Trusts the nodes of the cluster whose CA is `ca` (PEM), or without one `authorities`. Raises ClientError."""
+    """Return a TLS context that trusts the cluster CA `ca` (PEM), or `authorities` if it is None.
+
+    Raises ClientError.
+    """
     if ca is None:
         return authorities()
     from hivemind.client.pinning import pinned_context
@@ -36,7 +40,10 @@ def trusted(ca: str | None) -> ssl.SSLContext:
 
 
 def urls_for(servers: Sequence[str], ca: str | None) -> Sequence[str]:
-    """The URLs that a client uses. With a pinned `ca`, all of them have TLS, so that no failover loses it."""
+    """Return the server URLs to use.
+
+    With a pinned `ca`, all become https://, so that a failover cannot drop TLS.
+    """
     if ca is None:
         return servers
     from hivemind.client.pinning import secured
@@ -45,7 +52,10 @@ def urls_for(servers: Sequence[str], ca: str | None) -> Sequence[str]:
 
 
 def are_known() -> bool:
-    """Whether `authorities` finds some. Where OpenSSL does not know those of the system, httpx looks at more places."""
+    """Return whether `authorities` can find any CA certificates.
+
+    If OpenSSL cannot locate the system's certificates, httpx has to be used, because it searches more places.
+    """
     import ssl
 
     named = os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")
@@ -53,11 +63,11 @@ def are_known() -> bool:
 
 
 def authorities() -> ssl.SSLContext:
-    """Trusts the authorities of SSL_CERT_FILE, else those of SSL_CERT_DIR, else those of the system.
+    """Return a TLS context that trusts the CAs in SSL_CERT_FILE, else in SSL_CERT_DIR, else the system's.
 
     Raises ClientError if the file cannot be read.
     """
-    # Imported here, as clients on the cluster's own machines mostly use no TLS.
+    # Imported lazily, because clients on the cluster's own machines rarely use TLS.
     import ssl
 
     file, folder = os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR")

@@ -1,4 +1,4 @@
-"""EC2, by its Query API.
+"""The cloud driver for AWS EC2, which uses the EC2 Query API.
 
 https://docs.aws.amazon.com/AWSEC2/latest/APIReference/
 """
@@ -45,13 +45,16 @@ _STATES: Mapping[str, InstanceState] = {
 _THROTTLED = re.compile(r"RequestLimitExceeded|.*Throttl.*|SlowDown|.*RateExceeded")
 _MISSING = re.compile(r".*\.(NotFound|Unknown)")
 _FULL = re.compile(r"Insufficient\w+")
-"""AWS has no such machine free, and answers with status 500. Another zone or type may have one."""
+"""Matches AWS's out-of-capacity errors, which have status 500.
+
+Another zone or instance type may be available.
+"""
 _SIGNED = re.compile(r"host|content-type|x-amz-")
 _ARCHITECTURES = {"x86_64": "amd64", "arm64": "arm64"}
 
 
 class AwsKey(Struct, frozen=True):
-    """An access key; `token` belongs to temporary ones."""
+    """An AWS access key. `token` is the session token of a temporary key."""
 
     key_id: str
     secret: str
@@ -59,7 +62,10 @@ class AwsKey(Struct, frozen=True):
 
 
 def read_key(text: str) -> AwsKey:
-    """A secret's content: ``KEY_ID:SECRET``, or a profile as in ~/.aws/credentials. Raises ValueError."""
+    """Parse an AWS key from a secret: ``KEY_ID:SECRET``, or a profile as in ~/.aws/credentials.
+
+    Raises ValueError.
+    """
     fields = dict(re.findall(r"^\s*aws_(\w+)\s*=\s*(\S+)", text, re.MULTILINE))
     if fields:
         parts = [fields.get("access_key_id", ""), fields.get("secret_access_key", ""), fields.get("session_token", "")]
@@ -71,10 +77,10 @@ def read_key(text: str) -> AwsKey:
 
 
 def signing(region: str, key: Callable[[], Awaitable[AwsKey]], service: str = "ec2") -> Authorise:
-    """Signs requests with the key of that moment."""
+    """Return a function that signs requests with SigV4, calling `key` each time to get the current key."""
 
     async def sign(request: httpx2.Request) -> None:
-        # In a thread: the first call imports botocore.
+        # Run in a thread, because the first call imports botocore.
         headers = await trio.to_thread.run_sync(_signature, service, region, await key(), request)
         request.headers.update(headers)
 
@@ -113,13 +119,13 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 def endpoint(provider: CloudProvider, service: str, region: str) -> str:
-    """The URL of a service's API."""
+    """Return the API URL of an AWS service in a region."""
     domain = {"cn": "amazonaws.com.cn", "eusc": "amazonaws.eu"}.get(region.partition("-")[0], "amazonaws.com")
     return (provider.endpoint or f"https://{service}.{region}.{domain}").rstrip("/") + "/"
 
 
 class Ec2:
-    """A Driver and an AddressDriver."""
+    """The EC2 implementation of `Driver` and `AddressDriver`."""
 
     def __init__(self, provider: CloudProvider, api: Api) -> None:
         self._region = provider.region
@@ -141,7 +147,10 @@ class Ec2:
         return self._instance(_first(answer, ".//instancesSet/item"))
 
     async def rehearse(self, order: Order) -> None:
-        """AWS's dry run is for permissions, so this also looks up what the order names."""
+        """Check that a machine could be created, without creating it.
+
+        AWS's own dry run checks only permissions, so this also looks up the resources that `order` names.
+        """
         image = await self._find_image(order)
         of_image = _ARCHITECTURES.get(_text(image, "architecture"), "")
         rehearsal.check_processor(order, of_image=of_image, of_type=(await self._find_type(order)).architecture)
@@ -230,7 +239,7 @@ class Ec2:
             "Placement.AvailabilityZone": order.zone,
             f"IamInstanceProfile.{'Arn' if order.role.startswith('arn:') else 'Name'}": order.role,
             "UserData": _pack(order.user_data),
-            # Containers are one hop further away, so they cannot read the machine's role and user data.
+            # With a hop limit of 1, containers cannot read the machine's role credentials and user data.
             "MetadataOptions.HttpTokens": "required",
             "MetadataOptions.HttpPutResponseHopLimit": "1",
             "MetadataOptions.HttpEndpoint": "enabled",
@@ -238,12 +247,13 @@ class Ec2:
         disks = _list_disks(image)
         if order.disk_size_gb:
             disks[_text(image, "rootDeviceName")] = order.disk_size_gb
-        # An image may say that its disks outlive the machine, and AWS then goes on charging for them.
+        # Always delete disks on termination. An image may be set to keep them, and AWS would keep charging for them.
         for i, (device, size_gb) in enumerate(disks.items(), 1):
             asked[f"BlockDeviceMapping.{i}.DeviceName"] = device
             asked[f"BlockDeviceMapping.{i}.Ebs.VolumeSize"] = str(size_gb or "")
             asked[f"BlockDeviceMapping.{i}.Ebs.DeleteOnTermination"] = "true"
-        # Only an interface can ask for a public address, and it must then have the subnet and the groups, too.
+        # A public address can only be requested on a network interface, which must then also carry the subnet and
+        # security groups.
         owner = ""
         if order.network and await self._needs_public_address(order.network):
             owner = "NetworkInterface.1."
@@ -266,7 +276,7 @@ class Ec2:
         return _type(_first(answer, ".//instanceTypeSet/item", unknown))
 
     async def _find_image(self, order: Order) -> Element:
-        """Return the image that the order names, or the newest Debian for the type's processor."""
+        """Return the requested image, or else the newest Debian image for the instance type's architecture."""
         if order.image:
             answer = await self._ask("DescribeImages", {"ImageId.1": order.image})
             return _first(answer, ".//imagesSet/item", f"image: AWS has no {order.image!r} in {self._region}")
@@ -274,7 +284,7 @@ class Ec2:
         filters = {"name": [f"debian-*-{architecture}-*"], "state": ["available"]}
         pages = await self._pages("DescribeImages", {"Owner.1": _DEBIAN, **_filters(filters)})
         offered = {_text(image, "name"): image for page in pages for image in page.iterfind(".//imagesSet/item")}
-        # The release, the day and the number of the build.
+        # The groups are the Debian release, the build date and the build number.
         pattern = rf"debian-(\d+)-{architecture}-(\d+)-(\d+)"
         return offered[images.choose_newest(offered, pattern, provider="AWS", instance_type=order.instance_type)]
 
@@ -283,7 +293,7 @@ class Ec2:
         return _first(answer, ".//subnetSet/item", f"network: AWS has no {subnet_id!r} in {self._region}")
 
     async def _needs_public_address(self, subnet_id: str) -> bool:
-        """Return whether the subnet's way out is an internet gateway, which serves only public addresses."""
+        """Return whether the subnet's default route is an internet gateway, which works only with a public address."""
         subnet = await self._find_subnet(subnet_id)
         own = {"association.subnet-id": [subnet_id]}
         main = {"vpc-id": [_text(subnet, "vpcId")], "association.main": ["true"]}
@@ -297,7 +307,7 @@ class Ec2:
         return False
 
     async def _check_zone(self, order: Order) -> None:
-        """Raise CloudRefusal unless the zone of the order, or of its subnet, has the type."""
+        """Raise CloudRefusal unless the instance type is offered in the requested zone, or in the subnet's zone."""
         zone, field = order.zone, "zone"
         if order.network:
             with rehearsal.looking_up("AWS", "network", order.network):
@@ -350,7 +360,10 @@ class Ec2:
 
 
 def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[str, str], str]) -> Host:
-    """`elastic`: the account's Elastic IPs, by their interface and private address."""
+    """Convert an EC2 instance to a `Host`, a possible target for the floating address.
+
+    `elastic` maps (interface ID, private address) to the account's Elastic IPs.
+    """
     interfaces = item.findall("networkInterfaceSet/item")
     primary = next((each for each in interfaces if _text(each, "attachment/deviceIndex") == "0"), Element("none"))
     interface_id, public = _text(primary, "networkInterfaceId"), _text(item, "ipAddress")
@@ -373,7 +386,7 @@ def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[s
 
 
 def _pack(user_data: str) -> str:
-    """Return user data as EC2 takes it. Its limit is 16 KiB, and cloud-init reads gzip."""
+    """Gzip and base64-encode user data. EC2 limits it to 16 KiB, and cloud-init can read gzip."""
     return base64.b64encode(gzip.compress(user_data.encode(), mtime=0)).decode() if user_data else ""
 
 
@@ -410,7 +423,7 @@ def _tags(item: Element) -> dict[str, str]:
 
 
 def _xml(content: bytes) -> Element:
-    """Without name spaces, which only have the version of the API."""
+    """Parse an XML response, dropping its namespaces, which only encode the API version."""
     return ElementTree.fromstring(re.sub(rb'\sxmlns="[^"]*"', b"", content))
 
 

@@ -1,4 +1,4 @@
-"""The prices of EC2, by AWS's Price List API.
+"""Fetch EC2 instance prices from the AWS Price List API.
 
 https://docs.aws.amazon.com/aws-cost-management/latest/APIReference/API_pricing_GetProducts.html
 """
@@ -22,9 +22,9 @@ _LINUX_ON_DEMAND = {
     "capacitystatus": "Used",
     "marketoption": "OnDemand",
 }
-"""Others are prices of Windows, of licences, of local zones, and of reserved capacity."""
+"""Filters that exclude the prices of Windows, software licences, local zones and reserved capacity."""
 _FAMILIES = (("Compute Instance", "Shared"), ("Compute Instance (bare metal)", "Dedicated"))
-"""With the tenancy that machines have by default: bare metal is never shared."""
+"""The product families to query, each with its default tenancy. Bare metal is never shared."""
 
 
 class _Attributes(Struct, frozen=True, rename="camel"):
@@ -54,14 +54,17 @@ class _Offer(Struct, frozen=True):
 
 
 class _Page(Struct, frozen=True, rename="pascal"):
-    """`price_list`: JSON in strings."""
+    """One page of results. Each item of `price_list` is a JSON document encoded as a string."""
 
     price_list: list[str]
     next_token: str | None = None
 
 
 def api_region(region: str) -> str:
-    """The API exists in few regions, each of which has the prices of all regions of its partition."""
+    """Return the nearest region that hosts the Price List API.
+
+    Only a few regions host it, but each serves the prices of all regions in its partition.
+    """
     for prefix, nearest in (("cn-", "cn-northwest-1"), ("eusc-", "eusc-de-east-1"), ("eu-", "eu-central-1")):
         if region.startswith(prefix):
             return nearest
@@ -76,7 +79,7 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 class Ec2Prices:
-    """`url`: of the API."""
+    """Fetches the on-demand Linux prices of one EC2 region. `url` is the Price List API's endpoint."""
 
     def __init__(self, region: str, url: str, api: Api) -> None:
         self._region = region
@@ -90,7 +93,7 @@ class Ec2Prices:
             token: str | None = ""
             while token is not None:
                 answer = await self._ask(filters, {"NextToken": token} if token else {})
-                # In a thread, because a page has some megabytes.
+                # Parse in a thread, because a page is several megabytes.
                 token = await trio.to_thread.run_sync(_read, answer, found) or None
         return found
 
@@ -110,7 +113,7 @@ class Ec2Prices:
 
 
 def _read(answer: bytes, found: dict[str, Price]) -> str | None:
-    """Adds the prices of a page to `found`. Returns the token of the next page."""
+    """Parse one page, add its prices to `found`, and return the token of the next page."""
     page = msgspec.json.decode(answer, type=_Page)
     for text in page.price_list:
         offer = msgspec.json.decode(text, type=_Offer)

@@ -1,4 +1,4 @@
-"""Azure, by its Resource Manager.
+"""The cloud driver for Azure, which uses the Azure Resource Manager API.
 
 https://learn.microsoft.com/rest/api/compute/virtual-machines
 """
@@ -52,7 +52,10 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 class Azure:
-    """A Driver for the machines of a resource group. `subscription`: returns the id of that of the credentials."""
+    """The Azure implementation of `Driver`, which manages the VMs of one resource group.
+
+    `subscription` is a function that returns the subscription ID of the credentials.
+    """
 
     def __init__(self, provider: CloudProvider, api: Api, subscription: Callable[[], Awaitable[str]]) -> None:
         self._provider = provider
@@ -90,7 +93,7 @@ class Azure:
     async def create(self, order: Order) -> Instance:
         body = await self._body(order, await self._choose_image(order))
         url = await self._machine(order.name)
-        # Without this header, the request would change another machine of that name.
+        # Without this header, the PUT would update an existing machine of the same name.
         headers = {"If-None-Match": "*"}
         machine = await self._api.json(
             "PUT", url, params={"api-version": _COMPUTE}, body=body, headers=headers, repeat=False
@@ -102,12 +105,12 @@ class Azure:
                 machine = await self._api.json("GET", url, params={"api-version": _COMPUTE, "$expand": "instanceView"})
         instance = self._instance(machine, {machine["id"].lower(): _power(machine)}, {})
         if machine["properties"]["provisioningState"] == "Failed":
-            # Azure accepts machines before it looks for room for them, and keeps the failed ones.
+            # Azure accepts a machine before it checks capacity, and keeps machines that failed.
             raise BrokenMachine(f"Azure: {_failure(machine)}", instance)
         return instance
 
     async def rehearse(self, order: Order) -> None:
-        """Azure has no rehearsal without a template: this checks what the request names."""
+        """Simulate a dry run by looking up the resources that `order` names. Azure has dry runs only for templates."""
         size = await self._find_size(order)
         zones = _list_zones(size)
         if order.zone and order.zone not in zones:
@@ -123,14 +126,17 @@ class Azure:
             await self._check_id("firewalls", firewall, _NETWORK)
 
     async def delete(self, instance: Instance) -> None:
-        """With its disk, interface and address, whose `deleteOption` says so."""
+        """Delete the machine.
+
+        Its disk, network interface and public address go with it, through their `deleteOption`.
+        """
         await self._api.json("DELETE", await self._machine(instance.name), params={"api-version": _COMPUTE})
 
     async def start(self, instance: Instance) -> None:
         await self._api.json("POST", f"{await self._machine(instance.name)}/start", params={"api-version": _COMPUTE})
 
     async def stop(self, instance: Instance) -> None:
-        """Azure charges for machines that are stopped but still allocated."""
+        """Deallocate the machine, because Azure charges for machines that are stopped but still allocated."""
         url = f"{await self._machine(instance.name)}/deallocate"
         await self._api.json("POST", url, params={"api-version": _COMPUTE})
 
@@ -168,17 +174,17 @@ class Azure:
     # -- requests
 
     async def _own_subscription(self) -> str:
-        """That of ``SUBSCRIPTION/GROUP`` in `project`, or of the credentials."""
+        """Return the subscription ID: from `project` if that is ``SUBSCRIPTION/GROUP``, else from the credentials."""
         return self._provider.project.rpartition("/")[0] or await self._subscription()
 
     async def _group(self, kind: str = "") -> str:
-        """The path of the resource group, or of its resources of a kind."""
+        """Return the API path of the resource group, or of its resources of `kind`, such as ``Microsoft.Compute``."""
         group = self._provider.project.rpartition("/")[2]
         path = f"/subscriptions/{await self._own_subscription()}/resourceGroups/{group}"
         return f"{path}/providers/{kind}" if kind else path
 
     async def _compute(self, path: str) -> str:
-        """Return the path of something that belongs to the subscription, and to none of its groups."""
+        """Return the API path of a subscription-level compute resource, which is in no resource group."""
         return f"/subscriptions/{await self._own_subscription()}/providers/Microsoft.Compute/{path}"
 
     async def _machine(self, name: str) -> str:
@@ -196,22 +202,22 @@ class Azure:
         while url:
             page = await self._api.json("GET", url, params=params)
             found += page["value"]
-            # The link has all parameters.
+            # The next-page link already contains the query parameters.
             url, params = page.get("nextLink") or "", {}
         return found
 
     async def _list_powers(self) -> dict[str, InstanceState]:
-        """Return the states of machines by their ids in lowercase; none if the credentials may not read them."""
+        """Return the machines' power states by lower-case ID, or an empty mapping if permission is denied."""
         try:
             machines = await self._all(await self._compute("virtualMachines"), _COMPUTE, statusOnly="true")
         except CloudRefusal as error:
-            # A role in the group alone must be enough to find and delete its machines.
+            # A role on the resource group alone must be enough to find and delete its machines.
             log.warning("cloud_states_unknown", provider=self._provider.name, reason=str(error))
             return {}
         return {machine["id"].lower(): _power(machine) for machine in machines}
 
     async def _list_sizes(self) -> list[Any]:
-        """Return the sizes that the subscription may use in the region. Raises CloudRefusal if it sees none."""
+        """Return the VM sizes that the subscription may use in the region. Raises CloudRefusal if Azure lists none."""
         try:
             skus = await self._all(await self._compute("skus"), _SKUS, **{"$filter": f"location eq '{self._region}'"})
         except CloudRefusal as error:
@@ -243,7 +249,7 @@ class Azure:
             await self._get(resource_id, version=version)
 
     async def _check_image(self, order: Order, image: Mapping[str, str]) -> None:
-        """Raise CloudRefusal if Azure lacks the image. Those of community and shared galleries are not looked up."""
+        """Raise CloudRefusal if the image does not exist. Images in community and shared galleries are not checked."""
         if "id" not in image:
             name = ":".join(image.values())
             with rehearsal.looking_up("Azure", "image", name):
@@ -275,7 +281,7 @@ class Azure:
             "ipConfigurations": [{"name": "main", "properties": place}],
         }
         if order.firewalls:
-            # `check` refuses several, but earlier versions stored them.
+            # `check` rejects more than one firewall, but older versions may have stored several.
             interface["networkSecurityGroup"] = {"id": order.firewalls[0]}
         disk: dict[str, Any] = {"createOption": "FromImage", "deleteOption": "Delete"}
         if order.disk_size_gb:
@@ -306,7 +312,10 @@ class Azure:
         return {**body, "zones": [order.zone]} if order.zone else body
 
     async def _choose_image(self, order: Order, size: Mapping[str, Any] | None = None) -> dict[str, str]:
-        """Return the reference to the order's image, or to the newest Debian. `size`: the order's, if it is known."""
+        """Return the image reference for the requested image, or else for the newest Debian.
+
+        `size` is the requested VM size, if the caller has already fetched it.
+        """
         if order.image.startswith("/"):
             return {"id": order.image}
         parts = (
@@ -319,7 +328,7 @@ class Azure:
         return dict(zip(("publisher", "offer", "sku", "version"), parts, strict=True))
 
     async def _find_debian(self, order: Order, size: Mapping[str, Any]) -> list[str]:
-        """Return the publisher, offer, SKU and version of the newest Debian that the size can boot."""
+        """Return the publisher, offer, SKU and version of the newest Debian image that the VM size can boot."""
         able = _read_capabilities(size)
         if able.get("CpuArchitectureType") == "Arm64":
             suffix = "-arm64"
@@ -332,7 +341,10 @@ class Azure:
         raise images.make_no_debian_error("Azure", order.instance_type)
 
     async def _public_keys(self, order: Order) -> list[dict[str, str]]:
-        """Azure wants one, so a machine without keys gets one that nothing can log in with."""
+        """Return the SSH public keys for a new machine.
+
+        Azure requires a key. If none is requested, this generates one and discards its private half.
+        """
         keys = []
         for name in order.ssh_keys:
             key = name
@@ -376,7 +388,7 @@ def _read_capabilities(size: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _list_zones(size: Mapping[str, Any]) -> list[str]:
-    """Return the zones in which the subscription may use a size."""
+    """Return the zones in which the subscription may use a VM size."""
     offered = {zone for place in size.get("locationInfo") or () for zone in place.get("zones") or ()}
     limits = (limit.get("restrictionInfo") or {} for limit in size.get("restrictions") or ())
     return sorted(offered - {zone for limit in limits for zone in limit.get("zones") or ()})
@@ -391,14 +403,14 @@ def _power(machine: Mapping[str, Any]) -> InstanceState:
 
 
 def _failure(machine: Mapping[str, Any]) -> str:
-    """Azure's words, as in ``ProvisioningState/failed/AllocationFailed``."""
+    """Return Azure's error message for a failed machine, with its code, such as ``AllocationFailed``."""
     failed = (status for status in _statuses(machine) if status["code"].startswith("ProvisioningState/failed"))
     words = (f"{status.get('message', '')} ({status['code'].rpartition('/')[2]})" for status in failed)
     return next(words, "the machine could not be created")
 
 
 def _first_address(interface: Mapping[str, Any], addresses: Mapping[str, str]) -> tuple[str, str]:
-    """The private and the public address of an interface."""
+    """Return the private and the public IP address of a network interface."""
     places = interface["properties"].get("ipConfigurations") or [{"properties": {}}]
     place = places[0]["properties"]
     public = (place.get("publicIPAddress") or {}).get("id", "").lower()

@@ -1,4 +1,4 @@
-"""The prices of Azure's machines, by its Retail Prices API, which needs no login.
+"""Fetch Azure VM prices from the Azure Retail Prices API, which needs no authentication.
 
 https://learn.microsoft.com/rest/api/cost-management/retail-prices/azure-retail-prices
 """
@@ -16,11 +16,11 @@ from hivemind.cloud.prices import Price, Prices, add_price
 from hivemind.cloud.requests import Api, Fault, json_of
 
 _OTHERS = re.compile(r"Windows|Cloud ?Services| Spot$| Low Priority$", re.IGNORECASE)
-"""Only the names of products and meters tell machines with Linux on demand from others."""
+"""Matches prices that are not for on-demand Linux machines. Only the product and SKU names reveal this."""
 
 
 class _Item(Struct, frozen=True, rename="camel"):
-    """`arm_sku_name` is the type of the machine."""
+    """One entry of the price list. `arm_sku_name` is the instance type."""
 
     retail_price: float
     currency_code: str
@@ -41,7 +41,7 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 class AzurePrices:
-    """`url`: of the API."""
+    """Fetches the on-demand Linux prices of one Azure region. `url` is the Retail Prices API's endpoint."""
 
     def __init__(self, region: str, url: str, api: Api) -> None:
         self._region = region
@@ -56,13 +56,13 @@ class AzurePrices:
         while url:
             answer = await self._api.ask("GET", url, params=params)
             url = await trio.to_thread.run_sync(_read, answer.content, found)
-            # The link has all parameters.
+            # The next-page link already contains the query parameters.
             params = {}
         return found
 
 
 def _read(answer: bytes, found: dict[str, Price]) -> str | None:
-    """Adds the prices of a page to `found`. Returns the link to the next page."""
+    """Parse one page, add its prices to `found`, and return the URL of the next page."""
     page = msgspec.json.decode(answer, type=_Page)
     for item in page.items:
         is_other = _OTHERS.search(item.product_name) or _OTHERS.search(item.sku_name)

@@ -1,6 +1,6 @@
-"""Logins at providers: tokens and keys from a secret, or from the role of the machine.
+"""Obtain credentials for cloud provider APIs, from a secret or from the machine's instance role.
 
-A role's credentials come from the metadata server of the machine, which has the same address in all clouds.
+A role's credentials come from the machine's metadata server, which has the same address in all clouds.
 """
 
 from __future__ import annotations
@@ -22,12 +22,15 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
 _EARLY_S = 300.0
-"""How long before their end credentials are renewed."""
+"""How long before they expire credentials are renewed."""
 _METADATA_TIMEOUT_S = 3.0
 
 
 class Renewed(Generic[T]):
-    """A value that is fetched again before it expires. `fetch` returns it with its lifetime in seconds."""
+    """A cached value that is fetched again shortly before it expires. Call the instance to get the value.
+
+    `fetch` returns the value and its lifetime in seconds.
+    """
 
     def __init__(self, fetch: Callable[[], Awaitable[tuple[T, float]]]) -> None:
         self._fetch = fetch
@@ -51,7 +54,7 @@ def bearer(token: Callable[[], Awaitable[str]]) -> Authorise:
 
 
 class GoogleKey(Struct, frozen=True):
-    """The key file of a service account."""
+    """The JSON key file of a Google Cloud service account."""
 
     client_email: str
     private_key: str
@@ -61,7 +64,10 @@ class GoogleKey(Struct, frozen=True):
 
 
 async def google_token(client: httpx2.AsyncClient, key: GoogleKey) -> tuple[str, float]:
-    """RFC 7523."""
+    """Exchange a service account key for an access token (RFC 7523).
+
+    Return the token and its lifetime in seconds.
+    """
     import jwt
 
     now_s = int(time.time())
@@ -82,7 +88,7 @@ async def google_token(client: httpx2.AsyncClient, key: GoogleKey) -> tuple[str,
 
 
 class AzureKey(Struct, frozen=True, kw_only=True):
-    """A service principal. `authority`: the URL of the login server."""
+    """The credentials of an Azure service principal. `authority` is the URL of the login server."""
 
     tenant: str
     client_id: str
@@ -116,14 +122,14 @@ async def _token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) 
 
 
 class MachineRole:
-    """The role of this machine. `url`: of the metadata server."""
+    """Fetches the credentials of this machine's instance role from the metadata server at `url`."""
 
     def __init__(self, client: httpx2.AsyncClient, url: str) -> None:
         self._client = client
         self._url = url.rstrip("/")
 
     async def aws_key(self) -> tuple[AwsKey, float]:
-        """By version 2 of the metadata service."""
+        """Fetch the role's temporary AWS key with IMDSv2. Return the key and its lifetime in seconds."""
         session = (await self._ask("PUT", "/latest/api/token", {"X-aws-ec2-metadata-token-ttl-seconds": "300"})).text
         headers = {"X-aws-ec2-metadata-token": session}
         path = "/latest/meta-data/iam/security-credentials/"

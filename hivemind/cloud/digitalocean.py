@@ -1,4 +1,4 @@
-"""DigitalOcean.
+"""The cloud driver for DigitalOcean.
 
 https://docs.digitalocean.com/reference/api/
 """
@@ -38,18 +38,21 @@ _TAG = re.compile(r"[A-Za-z0-9:_-]{1,255}")
 
 def fault(answer: httpx2.Response) -> Fault:
     error = json_of(answer)
-    # When the oldest request of the last hour no longer counts, in Unix time.
+    # The Unix time at which the oldest request of the last hour stops counting towards the rate limit.
     reset = answer.headers.get("ratelimit-reset", "")
     return Fault(
         f"{error.get('message', answer.text)} ({error.get('id', answer.status_code)})",
-        # A droplet or an address takes one action at a time.
+        # A droplet or an address allows only one action at a time.
         throttled=answer.status_code == 422 and "pending event" in answer.text,
         pause_s=max(0.0, float(reset) - time.time()) if reset.isdecimal() and answer.status_code == 429 else 0.0,
     )
 
 
 class DigitalOcean:
-    """A Driver and an AddressDriver. Tags are words there: those with a value are ``key:value``."""
+    """The DigitalOcean implementation of `Driver` and `AddressDriver`.
+
+    DigitalOcean's tags are plain strings, so a tag with a value is stored as ``key:value``.
+    """
 
     def __init__(self, provider: CloudProvider, api: Api) -> None:
         self._region = provider.region
@@ -65,7 +68,7 @@ class DigitalOcean:
         asked = {"tag_name": f"{OPERATION_TAG}:{operation}"} if operation else {}
         found = await self._all("droplets", "droplets", asked)
         if not (operation and found):
-            # Droplets with GPUs are listed only on request, and that request cannot name a tag.
+            # GPU droplets need a separate request, which cannot filter by tag.
             found += await self._all("droplets", "droplets", {"type": "gpus"})
         droplets = map(_instance, found)
         return [each for each in droplets if each.region == self._region and operation in ("", each.operation)]
@@ -100,7 +103,7 @@ class DigitalOcean:
         if not instance.operation:
             return
         try:
-            # The account keeps tags that nothing has any more.
+            # Delete the operation's tag too, because unused tags stay in the account.
             await self._api.json("DELETE", f"{self._url}/tags/{OPERATION_TAG}:{instance.operation}")
         except CloudRefusal as error:
             log.info("cloud_tag_left", provider="DigitalOcean", operation=instance.operation, reason=str(error))
@@ -165,7 +168,7 @@ class DigitalOcean:
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
         url = f"{self._locate(address.address)}/actions"
         if ":" in address.address and address.host_id:
-            # DigitalOcean promises a move in one step only for IPv4.
+            # DigitalOcean guarantees one-step reassignment only for IPv4.
             await self._api.json("POST", url, body={"type": "unassign"})
             while (await self.find_address(address.address)).host_id:  # noqa: ASYNC110 - it sends no event
                 await trio.sleep(1.0)
@@ -175,7 +178,7 @@ class DigitalOcean:
         return f"{self._url}/{'reserved_ipv6' if ':' in address else 'reserved_ips'}/{address}"
 
     async def _find_image(self, order: Order) -> Any:
-        """Return the order's image, or the region's newest Debian. All types have x86-64 processors."""
+        """Return the requested image, or else the region's newest Debian. All droplet types are x86-64."""
         if order.image:
             with rehearsal.looking_up("DigitalOcean", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{quote(order.image, safe='')}"))["image"]
@@ -215,7 +218,7 @@ class DigitalOcean:
             "region": self._region,
             "size": order.instance_type,
             "ssh_keys": [int(key) if key.isdecimal() else key for key in order.ssh_keys],
-            # Firewalls apply to the droplets of a tag.
+            # A firewall applies to the droplets that have its tag.
             "tags": [*tags, *order.firewalls],
             "user_data": order.user_data,
         }
@@ -227,7 +230,11 @@ def _canonical(address: str) -> str:
 
 
 def _make_host(droplet: Mapping[str, Any], address: ProviderAddress, reserved: Collection[str]) -> Host:
-    """`reserved`: the droplet's reserved IPs of the address's version, which it lists among its public addresses."""
+    """Convert a droplet to a `Host`, a possible target for the floating address.
+
+    `reserved` contains the droplet's reserved IPs of the same IP version as `address`. The API lists them among the
+    droplet's public addresses.
+    """
     networks, region = droplet.get("networks") or {}, droplet["region"]["slug"]
     listed = [*(networks.get("v4") or ()), *(networks.get("v6") or ())]
     public = [_canonical(each["ip_address"]) for each in listed if each["type"] == "public"]

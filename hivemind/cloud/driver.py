@@ -1,4 +1,7 @@
-"""The interface to a cloud provider. Each provider has a file with its Driver."""
+"""The `Driver` interface through which Hivemind manages machines at a cloud provider.
+
+Each provider implements it in its own module.
+"""
 
 from __future__ import annotations
 
@@ -20,17 +23,17 @@ from api.interfaces.cloud_instance import (
 
 CLUSTER_TAG = "hivemind-cluster"
 OPERATION_TAG = "hivemind-operation"
-"""Tags, or labels, of the machines that a cluster has created."""
+"""The keys of the tags (or labels) that mark the machines created by a cluster."""
 
 
 class Order(Struct, frozen=True, kw_only=True):
-    """A machine to create. Empty values are left to the provider.
+    """A request to create a machine. Empty fields use the provider's defaults.
 
     Attributes:
-        cluster, operation: the values of the two tags. `operation` also makes the request repeatable, where the
-            provider's API has that.
+        cluster, operation: the values for `CLUSTER_TAG` and `OPERATION_TAG`. `operation` is also the idempotency key,
+            if the provider's API supports one.
         firewalls, role: see CloudProvider.
-        script: what the machine executes at its first boot; `user_data` has it for cloud-init.
+        script: the script to run on first boot. `user_data` is the same script, packaged for cloud-init.
     """
 
     name: str
@@ -50,7 +53,10 @@ class Order(Struct, frozen=True, kw_only=True):
 
 
 class BrokenMachine(CloudRefusal):
-    """The provider accepted an order and then failed. It keeps `instance`, and charges for it until it is deleted."""
+    """The provider accepted a create request, but the machine then failed.
+
+    `instance` still exists, and is billed until it is deleted.
+    """
 
     def __init__(self, message: str, instance: Instance) -> None:
         super().__init__(message)
@@ -59,9 +65,9 @@ class BrokenMachine(CloudRefusal):
 
 @contextmanager
 def after_acceptance() -> Iterator[None]:
-    """Turn the errors of requests that follow an accepted order into a CloudAway that is not `refused`.
+    """Convert errors raised after the provider accepted a create request to a CloudAway that is not `refused`.
 
-    Otherwise a throttled or refused look at the progress would say that there is no machine.
+    Otherwise, a throttled or rejected progress poll would wrongly suggest that no machine was created.
     """
     try:
         yield
@@ -72,29 +78,36 @@ def after_acceptance() -> Iterator[None]:
 
 
 class Driver(Protocol):
-    """A provider in one region. All methods raise CloudRefusal, CloudMissing and CloudAway.
+    """Manages machines at one cloud provider, in one region.
 
-    They repeat requests that the provider throttles, but never one that creates a machine.
+    All methods may raise CloudRefusal, CloudMissing or CloudAway. They retry throttled requests, except for the request
+    that creates a machine.
     """
 
     async def check(self) -> None:
-        """Returns if the credentials and the region are valid."""
+        """Raise an error unless the credentials and the region are valid."""
         ...
 
     async def instances(self, operation: str = "") -> list[Instance]:
-        """All machines of the region, or those with this tag. Deleted ones are left out."""
+        """List the region's machines, or only those tagged with `operation`. Deleted machines are omitted."""
         ...
 
     async def create(self, order: Order) -> Instance:
-        """Returns when the provider has made or refused the machine, which may take minutes. Raises BrokenMachine."""
+        """Create a machine, and wait until the provider has created or rejected it, which may take minutes.
+
+        Raises BrokenMachine if the machine was accepted but then failed.
+        """
         ...
 
     async def rehearse(self, order: Order) -> None:
-        """Returns if the provider has everything that the order needs. Quotas and free capacity are not checked."""
+        """Do a dry run: raise an error unless everything that `order` names exists.
+
+        Quotas and capacity are not checked.
+        """
         ...
 
     async def delete(self, instance: Instance) -> None:
-        """Deletes the machine with its disk. Returns at once; the machine may exist for some minutes."""
+        """Start deleting a machine and its disk. Returns immediately; the machine may remain for a few minutes."""
         ...
 
     async def start(self, instance: Instance) -> None: ...

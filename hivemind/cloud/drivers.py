@@ -1,4 +1,7 @@
-"""Makes the Driver of a provider with its credentials and its price list, and keeps them while these stay the same."""
+"""Create and cache the driver of each configured cloud provider, with its credentials and price list.
+
+A driver is rebuilt when the provider's settings or its secret change.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ from runtime.user_urls import UserUrls
 
 
 class _Made(Struct, frozen=True):
-    """`prices`: None if the driver's types have them, or if the provider does not tell any."""
+    """A cached driver, with the provider settings and the secret from which it was built.
+
+    `prices` is None if the driver's instance types already include prices, or if the provider publishes none.
+    """
 
     provider: CloudProvider
     secret: bytes
@@ -38,12 +44,13 @@ async def _fetch_prices(fetch: Callable[[], Awaitable[None]]) -> None:
 
 
 class Drivers:
-    """Makes and keeps the driver of each cloud provider.
+    """Creates and caches the driver of each cloud provider.
 
     Args:
-        urls: decides which addresses endpoints may have.
-        secret: returns the content of the secret of a name. Raises LookupError.
-        metadata_url: of the server that gives this machine's role; None if this is no cloud machine.
+        urls: restricts the network addresses that provider endpoints may point to.
+        secret: returns the content of the named secret. Raises LookupError.
+        metadata_url: the URL of the metadata server that provides this machine's role. None if this is not a cloud
+            machine.
     """
 
     def __init__(
@@ -60,7 +67,7 @@ class Drivers:
         self._send_task, self._tasks = trio.open_memory_channel[Callable[[], Awaitable[None]]](float("inf"))
 
     async def run(self) -> None:
-        """Fetches prices, until cancelled."""
+        """Run background price fetches until cancelled."""
         async with trio.open_nursery() as nursery:
             async for task in self._tasks:
                 nursery.start_soon(_fetch_prices, task)
@@ -71,21 +78,24 @@ class Drivers:
         await self._open.aclose()
 
     async def of(self, provider: CloudProvider) -> Driver:
-        """Raises CloudRefusal if the credentials cannot be read."""
+        """Return the provider's driver. Raises CloudRefusal if the credentials cannot be read."""
         return (await self._of(provider)).driver
 
     async def open_addresses(self, provider: CloudProvider) -> AddressDriver:
-        """Raises CloudRefusal if the credentials cannot be read, or the provider's addresses cannot be moved."""
+        """Return the provider's driver for floating addresses.
+
+        Raises CloudRefusal if the credentials cannot be read, or if addresses cannot be moved at this provider.
+        """
         addresses = (await self._of(provider)).addresses
         if addresses is None:
             raise CloudRefusal(f"provider: the cluster cannot move addresses at {provider.provider_type}")
         return addresses
 
     async def types(self, provider: CloudProvider, *, patience_s: float = 0.0) -> OfferedTypes:
-        """With the prices that are known. Raises CloudError.
+        """Return the provider's instance types, with any prices known so far. Raises CloudError.
 
         Args:
-            patience_s: how long the answer may take to have prices.
+            patience_s: how long to wait for the price list.
         """
         made = await self._of(provider)
         if made.prices is None:
@@ -116,6 +126,6 @@ class Drivers:
         addresses = GuardedAddresses(provider.name, driver) if isinstance(driver, AddressDriver) else None
         made = self._made[provider.name] = _Made(provider, secret, Guarded(provider.name, driver), prices, addresses)
         if prices is not None:
-            # They will probably be there when somebody wants to see them.
+            # Prefetch the prices, so that they are likely to be ready when requested.
             prices.refresh()
         return made

@@ -1,6 +1,7 @@
-"""Alerts about cloud machines that were not created, never joined or are not deleted, and their causes. Pure.
+"""Plan alerts for cloud machines that failed to be created, to join or to be deleted. Does no I/O.
 
-The failed machines of node pools are in the alert of their pool.
+Also explains the likely cause of a failed join. Failed machines in a node pool are reported in the pool's alert
+instead.
 """
 
 from __future__ import annotations
@@ -15,13 +16,17 @@ from consensus.queries.alerts import Problem, match_alerts
 from consensus.store.state import State
 
 PATIENCE_S = 30.0
-"""A user who waits for the machine gets the error as the answer, and the machine is forgotten at once."""
+"""How long a machine must have been failed before an alert is raised.
+
+A user who is waiting for the machine gets the error in the response and its record is removed at once, so no alert is
+needed.
+"""
 DELETED_WITHIN_S = 1800.0
-"""Providers take minutes, and so do most drains."""
+"""How long a deletion may take before an alert is raised. Providers take only minutes, as do most drains."""
 
 
 def plan(state: State, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
-    """`wall_s`: Unix time."""
+    """Return the commands that raise and resolve machine failure alerts. `wall_s` is the current Unix time."""
     kind = AlertKind.MACHINE_FAILED
     problems = {
         (kind, name): Problem(Severity.WARNING, f"cloud-machine/{name}", f"machine {name}: {words}")
@@ -43,7 +48,7 @@ def _describe_problem(machine: CloudMachine, wall_s: float) -> str | None:
 
 
 def explain_missing_node(machine: CloudMachine, joining: Joining, instance: Instance | None) -> str:
-    """Return why a machine has not joined, from its own last report and from what its provider lists."""
+    """Explain why a machine has not joined, from its last progress report and its state at the provider."""
     if instance is None:
         return "the provider no longer has it"
     if instance.state not in ("running", "unknown"):

@@ -1,4 +1,7 @@
-"""Asks cloud providers for the API: always on the leader, so that one node keeps to their limits."""
+"""Call cloud providers on behalf of the API, always from the Raft leader.
+
+Using a single node makes it possible to stay within the providers' rate limits.
+"""
 
 from __future__ import annotations
 
@@ -76,15 +79,18 @@ _ERRORS = ErrorFamily(
     CloudError, NodeUnreachable, {"missing": CloudMissing, "refusal": CloudRefusal, "away": CloudAway}
 )
 ASK: Service[_Question, Any] = Service("cloud.ask", cast("Any", _Question), object, 30.0, _ERRORS, envelope="content")
-"""Its timeout is longer than drivers take."""
+"""The peer service that forwards a provider request to the leader.
+
+Its timeout is longer than the drivers' own.
+"""
 
 
 class CloudProviders:
-    """Passes each question to the leader.
+    """Forwards cloud provider requests to the leader, and executes them if this node is the leader.
 
     Args:
-        leader: returns its id, or None if there is none.
-        check_address: does the work of the method of that name.
+        leader: returns the leader's node ID, or None if there is no leader.
+        check_address: validates a floating address on the leader, for the `check_address` method.
     """
 
     def __init__(
@@ -103,7 +109,7 @@ class CloudProviders:
         self._check_address = check_address
         nodes.serve(ASK, self._found)
 
-    # -- for the API of this node
+    # -- called by this node's API
 
     async def check(self, provider: CloudProvider) -> None:
         await self._ask(_Check(provider), None)
@@ -130,7 +136,7 @@ class CloudProviders:
         return await self._ask(_Offers(provider, "networks"), list[CloudNetwork])
 
     async def _ask(self, question: _Question, kind: type[T] | None) -> T:
-        """Raises CloudError, GatewayError."""
+        """Send a request to the leader, and convert the result to `kind`. Raises CloudError or GatewayError."""
         leader = self._leader()
         if leader is None:
             raise CloudAway("the cluster has no leader, and only the leader calls cloud providers")
@@ -172,7 +178,11 @@ class CloudProviders:
         return provider
 
     async def _instances(self, name: str) -> FoundInstances:
-        """One provider's errors are raised, those of several are listed beside the instances of the others."""
+        """List the instances of the provider `name`, or of all providers if it is empty.
+
+        An error from a named provider is raised. When listing all providers, errors are returned alongside the other
+        providers' instances.
+        """
         if name:
             return FoundInstances({name: await (await self._drivers.of(self._provider(name))).instances()}, [])
         found: dict[str, list[Instance]] = {}

@@ -1,4 +1,4 @@
-"""Google Compute Engine.
+"""The cloud driver for Google Compute Engine.
 
 https://cloud.google.com/compute/docs/reference/rest/v1
 """
@@ -34,7 +34,7 @@ _FAMILIES = {"amd64": r"debian-(\d+)", "arm64": r"debian-(\d+)-arm64"}
 _IMAGE = re.compile(r"(?:(?:.*/)?projects/(?P<project>[^/]+)/)?(?P<path>global/images/(?:family/)?[a-z0-9-]+)")
 _ARCHITECTURES = {"X86_64": "amd64", "ARM64": "arm64"}
 _HYPERDISK_SINCE = 4
-"""Series of this generation, such as n4 and c4a, have no other boot disks."""
+"""From this generation on, machine series such as n4 and c4a can boot only from Hyperdisk."""
 _STATES: Mapping[str, InstanceState] = {
     "PROVISIONING": "pending",
     "STAGING": "pending",
@@ -47,9 +47,9 @@ _STATES: Mapping[str, InstanceState] = {
 _LABEL_KEY = re.compile(r"[a-z][a-z0-9_-]{0,62}")
 _LABEL_VALUE = re.compile(r"[a-z0-9_-]{0,63}")
 _USER = "hivemind"
-"""Who logs in with SSH keys, and may use sudo. Google's images refuse root."""
+"""The user for SSH logins, who may use sudo. Google's images do not allow root logins."""
 _ALL_SCOPES = "https://www.googleapis.com/auth/cloud-platform"
-"""The roles of a service account then decide alone what it may do."""
+"""The broadest OAuth scope, so that only the service account's roles limit what it may do."""
 _LOOK_S = 2.0
 _CREATED_WITHIN_S = 300.0
 
@@ -62,7 +62,10 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 class Gcp:
-    """A Driver. `project`: returns that of the credentials."""
+    """The Google Compute Engine implementation of `Driver`.
+
+    `project` is a function that returns the project ID of the credentials.
+    """
 
     def __init__(self, provider: CloudProvider, api: Api, project: Callable[[], Awaitable[str]]) -> None:
         self._provider = provider
@@ -86,7 +89,7 @@ class Gcp:
         zone, kind = await self._choose_zone(order)
         body = self._body(order, zone, order.image or await self._find_debian(order, kind))
         path = f"zones/{zone}/instances"
-        # With the same id, a second request has no effect.
+        # The request ID makes the call idempotent.
         asked = {"requestId": str(UUID(order.operation))}
         operation = await self._api.json("POST", await self._url(path), params=asked, body=body, repeat=False)
         with after_acceptance():
@@ -96,7 +99,7 @@ class Gcp:
         raise CloudRefusal(f"Google: {failure}")
 
     async def rehearse(self, order: Order) -> None:
-        """Google has no rehearsal: this checks what the request names."""
+        """Simulate a dry run by looking up the resources that `order` names, since Google has no dry runs."""
         zone, kind = await self._choose_zone(order)
         source = order.image or await self._find_debian(order, kind)
         self._body(order, zone, source)
@@ -124,7 +127,7 @@ class Gcp:
         await self._api.json("POST", await self._url(f"zones/{instance.zone}/instances/{instance.name}/stop"))
 
     async def types(self) -> list[InstanceType]:
-        """Return the types that any zone of the region has."""
+        """Return the machine types that are available in at least one zone of the region."""
         found = {}
         for zone in await self._zones():
             for page in await self._pages(f"zones/{zone}/machineTypes", {}):
@@ -140,7 +143,7 @@ class Gcp:
         return list(found.values())
 
     async def ssh_keys(self) -> list[SshKey]:
-        """Those of the project, which all of its machines accept."""
+        """Return the project-wide SSH keys, which all of the project's machines accept."""
         metadata = (await self._api.json("GET", await self._url(""))).get("commonInstanceMetadata", {})
         keys = next((item["value"] for item in metadata.get("items", ()) if item["key"] == "ssh-keys"), "")
         return [SshKey(id=line.partition(":")[2], name=line.partition(":")[0]) for line in keys.splitlines() if line]
@@ -175,7 +178,7 @@ class Gcp:
         return sorted(_last(zone) for zone in region["zones"])
 
     async def _await_operation(self, operation: Mapping[str, Any], zone: str) -> str:
-        """Return the errors with which an operation ends, such as exhausted quotas; "" if it succeeds."""
+        """Wait for a Google operation to finish. Return its errors, such as an exhausted quota, or "" on success."""
         url = await self._url(f"zones/{zone}/operations/{operation['name']}")
         deadline = trio.current_time() + _CREATED_WITHIN_S
         while operation["status"] != "DONE":
@@ -187,7 +190,10 @@ class Gcp:
         return "; ".join(f"{error.get('message', '')} ({error.get('code', '')})" for error in errors)
 
     async def _choose_zone(self, order: Order) -> tuple[str, Mapping[str, Any]]:
-        """Return a zone that has the order's type, the same for each attempt, and the type. Raises CloudRefusal."""
+        """Choose a zone that offers the requested machine type, and return the zone and the type.
+
+        Every retry of the same request gets the same zone. Raises CloudRefusal.
+        """
         zones = await self._zones()
         if order.zone and order.zone not in zones:
             raise CloudRefusal(f"zone: {self._region} has no {order.zone!r}; there are: {', '.join(zones)}")
@@ -203,13 +209,13 @@ class Gcp:
             raise CloudRefusal(f"instance_type: {order.instance_type!r} is not available in {self._region}")
         if order.zone and order.zone not in kinds:
             raise CloudRefusal(f"zone: {order.zone} has no {order.instance_type!r}; it is in: {', '.join(kinds)}")
-        # Zones for AI, such as us-central1-ai1a, have to be enabled for the project.
+        # Avoid AI zones such as us-central1-ai1a, which must be enabled for the project first.
         choices = [zone for zone in kinds if len(zone.rpartition("-")[2]) == 1] or [*kinds]
         zone = order.zone or choices[UUID(order.operation).int % len(choices)]
         return zone, kinds[zone]
 
     async def _find_debian(self, order: Order, kind: Mapping[str, Any]) -> str:
-        """Return the path of the newest family of Debian for the type's processor."""
+        """Return the path of the newest Debian image family for the machine type's architecture."""
         pages = await self._pages("global/images", {"filter": "deprecated.state != DEPRECATED"}, _DEBIAN)
         families = {item.get("family", "") for page in pages for item in page.get("items", ()) if not _is_retired(item)}
         pattern = _FAMILIES[_architecture(kind)]
@@ -231,7 +237,7 @@ class Gcp:
         interface: dict[str, Any] = {"accessConfigs": [{"type": "ONE_TO_ONE_NAT", "name": "External NAT"}]}
         if order.network:
             interface["subnetwork"] = f"regions/{self._region}/subnetworks/{order.network}"
-        # Debian's images of Google have no cloud-init; Google's own agent executes this at every boot.
+        # Google's Debian images have no cloud-init. Google's own agent runs the startup script on every boot.
         metadata = {"startup-script": order.script, "ssh-keys": "\n".join(f"{_USER}:{key}" for key in order.ssh_keys)}
         body = {
             "name": order.name,
@@ -270,12 +276,15 @@ def _architecture(kind: Mapping[str, Any]) -> str:
 
 
 def _is_retired(item: Mapping[str, Any]) -> bool:
-    """Return whether Google refuses a type or an image that it still lists. DEPRECATED only causes a warning."""
+    """Return whether a listed machine type or image can no longer be used. DEPRECATED only causes a warning."""
     return (item.get("deprecated") or {}).get("state") in ("OBSOLETE", "DELETED")
 
 
 def _disk_type(instance_type: str) -> str:
-    """Google's default, a magnetic disk, is slow, and newer series refuse it."""
+    """Choose the boot disk type.
+
+    Google's default, a magnetic disk, is slow, and newer machine series reject it.
+    """
     generation = re.match(r"[a-z]+(\d+)", instance_type)
     is_new = generation is not None and int(generation[1]) >= _HYPERDISK_SINCE
     return "hyperdisk-balanced" if is_new else "pd-balanced"

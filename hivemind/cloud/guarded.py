@@ -1,4 +1,4 @@
-"""Makes errors of a provider from answers that its driver cannot read, or that take too long."""
+"""Wrap cloud drivers so that malformed or slow provider responses raise CloudAway (provider unavailable)."""
 
 from __future__ import annotations
 
@@ -15,15 +15,22 @@ from hivemind.cloud.driver import Driver, Order
 T = TypeVar("T")
 log = structlog.get_logger()
 ANSWER_WITHIN_S = 25.0
-"""Clients wait for 30 s."""
+"""The timeout for a provider call. It is below the 30 s that API clients wait."""
 ADDRESS_ANSWER_WITHIN_S = 12.0
-"""Shorter, since a site is down meanwhile. At AWS, a leader that gets or loses an address loses its connections."""
+"""The timeout for floating address calls.
+
+It is shorter because a site is down in the meantime. On AWS, a leader that gains or loses an address also loses its
+open connections.
+"""
 _UNREADABLE = (LookupError, TypeError, ValueError, AttributeError, SyntaxError)
 """Errors from parsing a response. `SyntaxError` is the base class of the XML parser's, which saves importing it."""
 
 
 async def read_answer(provider: str, answer: Awaitable[T], *, within_s: float = ANSWER_WITHIN_S) -> T:
-    """Raises CloudAway where the code that waits for `answer` fails. `provider`: its name."""
+    """Await the driver call `answer`, and raise CloudAway if it times out or cannot parse the response.
+
+    `provider` is the provider's name, for error messages.
+    """
     try:
         with trio.fail_after(within_s):
             return await answer
@@ -35,7 +42,10 @@ async def read_answer(provider: str, answer: Awaitable[T], *, within_s: float = 
 
 
 class Guarded:
-    """A Driver. What it asks for may have had its effect, as after a lost answer. `provider`: its name, for errors."""
+    """A `Driver` wrapper that converts timeouts and parse errors to CloudAway.
+
+    After such an error, the request may still have taken effect. `provider` is the name to use in error messages.
+    """
 
     def __init__(self, provider: str, driver: Driver) -> None:
         self._provider = provider
@@ -76,7 +86,7 @@ class Guarded:
 
 
 class GuardedAddresses:
-    """An AddressDriver, guarded in the same way."""
+    """An `AddressDriver` wrapper that converts timeouts and parse errors to CloudAway."""
 
     def __init__(self, provider: str, driver: AddressDriver) -> None:
         self._provider = provider

@@ -1,4 +1,4 @@
-"""Hetzner Cloud.
+"""The cloud driver for Hetzner Cloud.
 
 https://docs.hetzner.cloud/reference/cloud
 """
@@ -40,7 +40,10 @@ _STATES: Mapping[str, InstanceState] = {
     "deleting": "deleting",
 }
 _THROTTLED = frozenset({"rate_limit_exceeded", "conflict", "locked"})
-"""`conflict`: the resource was changed by another request meanwhile, and this one had no effect."""
+"""The error codes that allow a retry.
+
+`conflict` means that a concurrent request changed the resource, and this request had no effect.
+"""
 
 
 def fault(answer: httpx2.Response) -> Fault:
@@ -50,7 +53,10 @@ def fault(answer: httpx2.Response) -> Fault:
 
 
 class Hetzner:
-    """A Driver and an AddressDriver. The region is a location, which has no zones."""
+    """The Hetzner implementation of `Driver` and `AddressDriver`.
+
+    The region is a Hetzner location, which has no zones.
+    """
 
     def __init__(self, provider: CloudProvider, api: Api) -> None:
         self._region = provider.region
@@ -75,7 +81,7 @@ class Hetzner:
             body["image"] = (await self._find_image(order, await self._find_type(order)))["id"]
         answer = await self._api.json("POST", f"{self._url}/servers", body=body, repeat=False)
         instance = _instance(answer["server"])
-        # The answer is preliminary: creating, attaching to the network and starting may each still fail.
+        # The response is preliminary: creating the server, attaching the network and starting may each still fail.
         with after_acceptance():
             failure = await self._await_actions([answer["action"], *answer["next_actions"]])
         if failure:
@@ -144,7 +150,7 @@ class Hetzner:
         ]
 
     async def find_address(self, address: str) -> ProviderAddress:
-        """Return the floating IP that contains `address`: for IPv6 it is a /64 network."""
+        """Return the floating IP that contains `address`. An IPv6 floating IP is a whole /64 network."""
         wanted = ipaddress.ip_address(address)
         for found in await self._all("floating_ips", {}):
             if wanted in ipaddress.ip_network(found["ip"], strict=False):
@@ -181,7 +187,10 @@ class Hetzner:
     async def _await_actions(
         self, actions: Sequence[Mapping[str, Any]], *, within_s: float = _CREATED_WITHIN_S, look_s: float = _LOOK_S
     ) -> str:
-        """Return the error of the first action that fails; "" if all succeed, or still run after `within_s`."""
+        """Wait for Hetzner actions, and return the first error.
+
+        Return "" if all succeed or still run after `within_s`.
+        """
         deadline = trio.current_time() + within_s
         for action in actions:
             while action["status"] == "running" and trio.current_time() < deadline:
@@ -193,7 +202,10 @@ class Hetzner:
         return ""
 
     def _is_offered(self, kind: Mapping[str, Any]) -> bool:
-        """Return whether the location has the type. Retired and sold-out types stay in the list, with their prices."""
+        """Return whether a server type is available in this location.
+
+        The API also lists retired and sold-out types.
+        """
         place = next((place for place in kind["locations"] if place["name"] == self._region), None)
         if place is None or not place["available"]:
             return False
@@ -207,7 +219,10 @@ class Hetzner:
         return kinds[0]
 
     async def _find_image(self, order: Order, kind: Mapping[str, Any]) -> Any:
-        """Return the order's image, or the newest Debian. The images for both processors have the same name."""
+        """Return the requested image, or else the newest Debian, for the server type's architecture.
+
+        Images for different architectures share the same name.
+        """
         if order.image.isdecimal():
             with rehearsal.looking_up("Hetzner", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{order.image}"))["image"]

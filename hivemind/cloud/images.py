@@ -1,7 +1,7 @@
-"""Chooses the default image among those that a provider offers. Pure.
+"""Choose the default OS image for cloud machines: the newest Debian that the provider offers. Does no I/O.
 
-Providers retire images: DigitalOcean removes a Debian release when its standard support ends. So no release is named
-here.
+No release is hard-coded, because providers retire images. DigitalOcean, for example, removes a Debian release when its
+standard support ends.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from api.interfaces.cloud_instance import CloudRefusal
 
 
 def sort_releases(names: Iterable[str], pattern: str) -> list[str]:
-    """Return the names that match `pattern`, the newest first.
+    """Return the image names that match `pattern`, newest first.
 
     Args:
-        pattern: matches the whole names of stable releases, and not those of daily builds or backports. Its groups are
-            numbers, the release first.
+        pattern: a regex that fully matches the names of stable releases, but not daily builds or backports. Its groups
+            capture version numbers, starting with the release.
     """
     matches = [match for name in names if (match := re.fullmatch(pattern, name))]
     return [match[0] for match in sorted(matches, key=lambda match: [*map(int, match.groups())], reverse=True)]
 
 
 def choose_newest(names: Iterable[str], pattern: str, *, provider: str, instance_type: str) -> str:
-    """Return the first name of `sort_releases`. Raises CloudRefusal if there is none."""
+    """Return the newest image name that matches `pattern`. Raises CloudRefusal if there is none."""
     releases = sort_releases(names, pattern)
     if not releases:
         raise make_no_debian_error(provider, instance_type)

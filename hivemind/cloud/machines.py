@@ -1,11 +1,11 @@
-"""Creates and deletes the cloud machines of the replicated state while this node leads.
+"""The leader's controller that creates and deletes cloud machines to match the replicated state.
 
-Each machine has a task of its own, which repeats its next step until that succeeds:
+Each machine has its own task, which retries the step for the machine's phase until it succeeds:
 
-pending   ask the provider for the machine; after a lost answer, look for its tag first
-created   wait until it joins; if it does not in time, delete it
-deleting  drain its node, which then leaves the cluster, delete the machine, and wait until the provider lacks it
-failed    forget it after a day
+pending   request the machine from the provider; if a response was lost, first search for it by tag
+created   wait for it to join the cluster; delete it if that times out
+deleting  drain its node, let the node leave, delete the machine, and wait until the provider no longer lists it
+failed    remove the record after a day
 """
 
 from __future__ import annotations
@@ -53,13 +53,14 @@ log = structlog.get_logger()
 
 
 class Pace(Struct, frozen=True, kw_only=True):
-    """The intervals at which cloud machines are checked.
+    """The timing settings of the cloud machine controller.
 
     Attributes:
-        settle_s: until providers list a machine whose creation was not answered, and until they know a new id.
-        look_s: how often the provider is asked about a machine that is being deleted.
-        retry_s, last_retry_s: the first and the longest pause after a failure.
-        remember_s: how long a failed machine is kept.
+        settle_s: how long a provider may take to list a new machine or to recognise its ID. This matters when the
+            create response was lost.
+        look_s: the poll interval for a machine that is being deleted.
+        retry_s, last_retry_s: the initial and the maximum backoff after a failure.
+        remember_s: how long the record of a failed machine is kept.
     """
 
     settle_s: float = 20.0
@@ -70,25 +71,28 @@ class Pace(Struct, frozen=True, kw_only=True):
 
 
 PARALLEL = 8
-"""Requests to providers at a time, for machines."""
+"""The maximum number of concurrent provider requests about machines."""
 _INSTALL_S = 300.0
-"""Machines are not created with less time to join: slow types need it."""
+"""The minimum time that must be left to join, or the machine is not created.
+
+Slow instance types need this long.
+"""
 _NOT_DELETED = " Not deleted yet: "
-"""In the message of a failed machine, between why it failed and what its deletion waits for."""
+"""The separator in a failed machine's message, between the cause of failure and what blocks its deletion."""
 
 
 class _Retry(Exception):
-    """A step has to wait for something other than the provider."""
+    """Raised to retry a step later, when it is blocked by something other than the provider."""
 
 
 class CloudMachines:
-    """Creates and deletes machines at their providers, while this node leads.
+    """Creates and deletes machines at their cloud providers while this node is the leader.
 
     Args:
-        driver: returns the Driver of a provider.
-        token: returns the join token of an operation.
-        leave: asks a node to leave the cluster; returns whether it has heard that.
-        now_s: Unix time.
+        driver: returns the Driver for a provider.
+        token: returns the join token for a machine's operation ID.
+        leave: asks a node to leave the cluster, and returns whether the node received the request.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -117,14 +121,14 @@ class CloudMachines:
         self._changed = trio.Event()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run until cancelled."""
         await while_leading(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
         served: set[str] = set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._raise_alerts)
-            # The last leader may have asked for these a moment ago.
+            # The previous leader may have just requested these machines.
             unsure = True
             while True:
                 machines = self._fsm.state.cloud_machines
@@ -144,7 +148,7 @@ class CloudMachines:
             machines = self._fsm.state.cloud_machines
             for command in failures.plan(self._fsm.state, self._now_s()):
                 await self._try(command)
-            # Without machines, there is nothing to do before there are some.
+            # With no machines there is nothing to check, so wait without a timeout.
             with trio.move_on_after(failures.PATIENCE_S if machines else float("inf")):
                 while self._fsm.state.cloud_machines is machines:
                     await self._changed.wait()
@@ -156,12 +160,15 @@ class CloudMachines:
         return row if row is not None and row.operation == operation.operation else None
 
     async def _keep_serving(self, machine: CloudMachine, unsure: bool) -> None:
-        # After an error, the provider may have been asked already.
+        # If the task restarts after an error, the create request may already have been sent.
         doubts = chain([unsure], repeat(True))
         await keep_running(f"machine {machine.name}", lambda: self._serve(machine, next(doubts)))
 
     async def _serve(self, first: CloudMachine, unsure: bool) -> None:
-        """Until the machine is forgotten. `unsure`: whether it may have been asked for already."""
+        """Drive one machine through its phases until its record is removed.
+
+        `unsure` means that a create request may already have been sent.
+        """
         task = _Task()
         if unsure:
             task.doubt(self._pace.settle_s)
@@ -175,7 +182,7 @@ class CloudMachines:
                 await self._note(row, str(error))
                 wait_s = max(error.retry_after_s, pauses.next_s() * self._rng.uniform(0.5, 1.0))
             except CloudRefusal as error:
-                # Only of a deletion; a refused creation fails.
+                # Only deletions end up here. A rejected creation marks the machine as failed instead.
                 log.warning("cloud_machine_refused", machine=row.name, reason=str(error))
                 await self._note(row, str(error))
                 wait_s = self._pace.last_retry_s
@@ -186,7 +193,10 @@ class CloudMachines:
                     await self._changed.wait()
 
     async def _step(self, row: CloudMachine, task: _Task) -> float:
-        """Returns how long nothing has to be done, unless the machine's row changes."""
+        """Run the step for the machine's phase.
+
+        Return the seconds to wait before the next, unless its record changes.
+        """
         match row.phase:
             case MachinePhase.PENDING:
                 await self._create(row, task)
@@ -214,7 +224,7 @@ class CloudMachines:
                     raise CloudRefusal(f"the machine was not created in time: {row.message or 'there was no leader'}")
                 order = await self._order(row)
                 async with self._slots:
-                    # Whatever happens from here on, the provider may have the request.
+                    # From here on, the provider may have received the request, whatever else happens.
                     task.doubt(self._pace.settle_s)
                     found = await driver.create(order)
         except CloudAway as error:
@@ -249,7 +259,7 @@ class CloudMachines:
             cause = failures.explain_missing_node(row, row.joining, instance)
         except CloudError as error:
             cause = f"{row.message or 'it has not reported to any node'}, and its state is unknown: {error}"
-        # It may have joined, or been deleted, while the provider was asked.
+        # The machine may have joined, or been deleted, during the provider call.
         if _select_inputs(self._row(row)) == _select_inputs(row):
             minutes = round((row.joining.until_s - row.created_at_s) / 60)
             reason = f"the machine did not join within {minutes} min: {cause}"
@@ -283,17 +293,18 @@ class CloudMachines:
         return 0.0
 
     async def _has_to_leave(self, row: CloudMachine, node: Node | None) -> bool:
-        """Whether the machine's node still has something that the cluster needs: containers, data, images or its vote.
+        """Advance the drain and departure of the machine's node, and return whether the deletion must still wait.
 
-        The containers of a lost node have successors already, and it cannot give its images to others.
+        It waits while the cluster needs the node's containers, data, images or Raft vote. A lost node is not waited
+        for: its containers have already been replaced, and it cannot hand over its images.
 
         Raises:
-            CloudRefusal: data would be lost with the machine.
+            CloudRefusal: deleting the machine would lose data.
         """
         state = self._fsm.state
         if node is None:
             _refuse_loss(data_on(state, row.node_id))
-            # The others must not need its vote any more.
+            # Wait until the node is no longer a Raft voter.
             return row.node_id in self._raft.voters
         progress = measure_drain_progress(state, node)
         if progress is None and node.holds_tasks:
@@ -314,20 +325,24 @@ class CloudMachines:
         for hold in list_mirrored(state, node.id):
             await self._note(row, hold.message)
             return True
-        # It hands its images over while it leaves. Those that no node took keep the machine afterwards.
+        # Check only volumes here, because the node hands over its images while it leaves. Images that no other node
+        # took block the deletion afterwards.
         _refuse_loss(volumes_on(state, node.id))
         if not await self._leave(node.id):
             raise _Retry
         return True
 
     async def _find(self, row: CloudMachine, driver: Driver, task: _Task) -> Instance | None:
-        """Return the machine at the provider, by its tags or its id. None proves that there is none."""
+        """Find the machine at the provider, by its tags or its ID.
+
+        Waits for the provider's list to settle if needed, so None proves that the machine does not exist.
+        """
         found = await self._listed(row, driver)
         if found is None and trio.current_time() < task.settled_at:
             await trio.sleep_until(task.settled_at)
             found = await self._listed(row, driver)
         if found is not None:
-            # Once listed, it is missing only when it is gone.
+            # Once the provider has listed the machine, its absence means that it is gone.
             task.settled_at = 0.0
         return found
 
@@ -336,20 +351,20 @@ class CloudMachines:
         async with self._slots:
             found = [each for each in await driver.instances(row.operation) if each.cluster == cluster]
             if not found and row.instance_id:
-                # Tools that manage tags remove those that they do not know.
+                # Fall back to the ID, because tag management tools remove tags that they do not know.
                 listed = await driver.instances()
                 found = [each for each in listed if each.id == row.instance_id and each.cluster in ("", cluster)]
         return next(iter(found), None)
 
     async def _require_driver(self, row: CloudMachine) -> Driver:
-        """Raises CloudRefusal."""
+        """Return the driver of the machine's provider. Raises CloudRefusal if there is none."""
         driver, problem = await self._driver_of(row)
         if driver is None:
             raise CloudRefusal(problem)
         return driver
 
     async def _driver_of(self, row: CloudMachine) -> tuple[Driver | None, str]:
-        """The driver, or why there is none."""
+        """Return the driver of the machine's provider and "", or None and the reason why there is none."""
         provider = self._fsm.state.cloud_providers.get(row.spec.provider)
         if provider is None:
             return None, f"there is no cloud provider {row.spec.provider!r}"
@@ -380,7 +395,10 @@ class CloudMachines:
         )
 
     async def _note(self, row: CloudMachine, message: str) -> None:
-        """Shows users what the machine waits for. The reason why one has failed stays before that."""
+        """Set the machine's message to what it is waiting for.
+
+        A failed machine keeps its cause of failure as a prefix.
+        """
         if row.failed:
             message = f"{row.describe_failure()}.{_NOT_DELETED}{message}"
         if message != row.message:
@@ -389,17 +407,20 @@ class CloudMachines:
             )
 
     async def _record(self, command: AnyCommand) -> None:
-        """Raises _Retry if it is not committed. A refusal means that the row has changed, which the next step sees."""
+        """Propose a command, and raise _Retry if it is not committed.
+
+        A rejection is ignored: it means that the machine's record has changed, which the next step will see.
+        """
         if not (await self._try(command)).is_answered:
             raise _Retry
 
 
 class _Task:
-    """What the leader remembers of a machine.
+    """The leader's in-memory state for one machine.
 
     Attributes:
-        unsure: whether the provider may have created it without an answer.
-        settled_at: from then on, the provider's list is complete.
+        unsure: whether the provider may have created the machine although no response arrived.
+        settled_at: the trio time from which the provider's list can be trusted to include the machine.
     """
 
     def __init__(self) -> None:
@@ -412,13 +433,13 @@ class _Task:
 
 
 def _refuse_loss(data: str) -> None:
-    """Raises CloudRefusal if `data` names anything."""
+    """Raise CloudRefusal if `data`, a description of the data that would be lost, is not empty."""
     if data:
         raise CloudRefusal(f"{data}: move or delete that, or delete the machine by force")
 
 
 def _select_inputs(row: CloudMachine | None) -> tuple[object, ...] | None:
-    """What the next step depends on."""
+    """Return the fields of a machine's record that determine its next step."""
     return None if row is None else (row.phase, row.force, row.node_id)
 
 
@@ -427,7 +448,7 @@ def _cluster_id(state: State) -> str:
 
 
 def order_of(row: CloudMachine, provider: CloudProvider, cluster: str, token: str) -> Order:
-    """What the provider is asked for."""
+    """Build the create request for a machine, including the boot script with which it joins the cluster."""
     script = ""
     if row.joining is not None:
         script = join_script(

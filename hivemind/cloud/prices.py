@@ -1,4 +1,4 @@
-"""The prices of a region, where the provider tells them by an API of their own."""
+"""Cache a region's instance prices, for cloud providers that publish them through a separate API."""
 
 from __future__ import annotations
 
@@ -16,26 +16,29 @@ log = structlog.get_logger()
 KEEP_S = 86400.0
 RETRY_S = 60.0
 PATIENCE_S, LONG_PATIENCE_S = 3.0, 15.0
-"""How long after the first request for prices a list waits for them, and a command that cannot do without them. AWS has
-about nine pages a region."""
+"""How long to wait for the first price fetch, counted from its start.
+
+The short timeout is for listing instance types, and the long one for commands that require prices. AWS returns about
+nine pages per region.
+"""
 FETCH_WITHIN_S = 300.0
 MOST_TYPES = 10_000
-"""Azure has about 1,000 in a region."""
+"""The maximum number of instance types in a price list. Azure has about 1,000 per region."""
 
 
 class Price(Struct, frozen=True):
-    """Of an hour on demand with Linux."""
+    """The hourly on-demand price of an instance type with Linux."""
 
     hourly: float
     currency: str
 
 
 Prices = Mapping[str, Price]
-"""By the type's name."""
+"""Maps instance type names to their prices."""
 
 
 def add_price(prices: dict[str, Price], instance_type: str, price: Price) -> None:
-    """If a type has several prices, the highest counts, so that cost limits hold.
+    """Add an instance type's price to `prices`. If it has several, keep the highest, so that cost limits hold.
 
     Raises ValueError if there are too many types.
     """
@@ -46,11 +49,11 @@ def add_price(prices: dict[str, Price], instance_type: str, price: Price) -> Non
 
 
 class PriceList:
-    """Keeps the prices for a day, and the old ones while the provider does not answer.
+    """Caches a provider's prices for a day, and keeps using the old prices while the provider is unavailable.
 
     Args:
-        provider: its name, for errors.
-        fetch: asks for all prices.
+        provider: the provider's name, for error messages.
+        fetch: fetches all prices.
         start: runs a function in the background.
     """
 
@@ -70,7 +73,7 @@ class PriceList:
         self._done = trio.Event()
 
     def refresh(self) -> None:
-        """Ask for the prices in the background, if it is time."""
+        """Start fetching the prices in the background, if a refresh or retry is due."""
         if trio.current_time() >= self._next_s:
             self._next_s = float("inf")
             self._begun_s = trio.current_time()
@@ -78,13 +81,13 @@ class PriceList:
             self._start(self._renew)
 
     async def wait(self, patience_s: float) -> None:
-        """For the first prices, until `patience_s` after they were asked for."""
+        """If no prices are cached yet, wait for the fetch, until at most `patience_s` after it started."""
         if not self._prices:
             with trio.move_on_at(self._begun_s + patience_s):
                 await self._done.wait()
 
     def add_to(self, types: Iterable[InstanceType]) -> OfferedTypes:
-        """The same types with the prices that are known."""
+        """Return `types` with the known prices filled in."""
         priced = [
             replace(each, hourly_price=price.hourly, currency=price.currency)
             if (price := self._prices.get(each.name))

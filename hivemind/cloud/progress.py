@@ -1,13 +1,14 @@
-"""Runs on a new machine: tells a node how the installation goes, and learns which address to advertise.
+"""A script with which a new cloud machine reports install progress and finds the address to advertise.
 
-The user data contains this module, since the machine has only Python's standard library.
+It is embedded in the machine's user data, and uses only the standard library, because nothing else is installed yet.
 
-    python3 progress.py SERVER started            prints the address to advertise; nothing for that of the default route
-    python3 progress.py SERVER failed LOG         reports the end of the installer's output
+    python3 progress.py SERVER started            prints the address to advertise; nothing if it is the default route's
+    python3 progress.py SERVER failed LOG         reports the last lines of the installer's output
     python3 progress.py SERVER installed
 
-It exits with 1 if the node cannot answer now. A keyed hash proves the join token in HIVEMIND_JOIN_TOKEN, which is never
-sent. So the node's certificate need not be checked, and the answer is only ever used as an address.
+It exits with status 1 if the node is unavailable. An HMAC proves possession of the join token in HIVEMIND_JOIN_TOKEN,
+which itself is never sent. The response is only ever used as an address. For these reasons, the node's certificate need
+not be verified.
 """
 
 from __future__ import annotations
@@ -28,9 +29,11 @@ _LINES, _CHARACTERS = 4, 600
 
 
 def report(server: str, token: str, stage: str, text: str = "") -> tuple[str, str]:
-    """Return this machine's end of the connection, and the address from which the node saw it come.
+    """Report an installation stage to a node.
 
-    The second is "" if the node does not tell it, as earlier versions do not. Raises OSError, HTTPException.
+    Return the local address and the source address that the node saw.
+
+    The second is "" if the node is too old to return it. Raises OSError or HTTPException.
     """
     key = hashlib.sha256(token.rpartition(".")[2].encode()).hexdigest()
     proof = hmac.new(key.encode(), f"hivemind progress 1 {stage} {text}".encode(), "sha256").hexdigest()
@@ -54,15 +57,15 @@ def report(server: str, token: str, stage: str, text: str = "") -> tuple[str, st
 
 
 def choose_address(*, own: str, seen: str, default: str) -> str:
-    """Return the address at which the cluster reaches this machine; "" if the daemon finds it by itself.
+    """Return the address at which the cluster can reach this machine, or "" if the daemon's default is right.
 
     Args:
-        own, seen: as `report` returns them.
+        own, seen: the two addresses that `report` returns.
         default: this machine's address on its default route.
     """
     try:
-        # AWS, Azure and Google translate a public address to the machine's private one. A private `seen` that differs
-        # from `own` belongs to a router before the node.
+        # AWS, Azure and Google use NAT between a machine's public and private address. If `seen` is private and differs
+        # from `own`, it belongs to a router in front of the node.
         is_translated = ipaddress.ip_address(seen).is_global and not ipaddress.ip_address(own).is_global
     except ValueError:
         is_translated = False

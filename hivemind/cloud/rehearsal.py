@@ -1,4 +1,4 @@
-"""Validates the order of a machine where the provider has no dry run, or one that checks only permissions."""
+"""Dry-run checks for creating a cloud machine, for providers whose own dry run is missing or incomplete."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from hivemind.cloud.driver import Order
 def check(
     provider: str, region: str, order: Order, *, disk_gb: int | None, here: bool, ssh_keys: Collection[str]
 ) -> None:
-    """Raises CloudRefusal.
+    """Raise CloudRefusal if the requested instance type, disk size or SSH keys are not available.
 
     Args:
-        disk_gb: that of the order's type; None if there is no such type.
-        here: whether the region has the type.
-        ssh_keys: the names and ids of all keys.
+        disk_gb: the disk size of the requested instance type, or None if there is no such type.
+        here: whether the region offers the type.
+        ssh_keys: the names and IDs of all SSH keys in the account.
     """
     kind = repr(order.instance_type)
     if disk_gb is None:
@@ -33,7 +33,7 @@ def check(
 
 @contextmanager
 def looking_up(provider: str, field: str, value: str) -> Iterator[None]:
-    """Name the order's field in the error if the provider does not have its value."""
+    """Convert CloudMissing in the block to a CloudRefusal that names the request field and its unknown value."""
     try:
         yield
     except CloudMissing as error:
@@ -41,13 +41,19 @@ def looking_up(provider: str, field: str, value: str) -> Iterator[None]:
 
 
 def check_processor(order: Order, *, of_image: str, of_type: str) -> None:
-    """Raise CloudRefusal if the image is for another processor. `of_image` is "" if the provider does not tell it."""
+    """Raise CloudRefusal if the image and the instance type have different architectures.
+
+    `of_image` is "" if the provider does not report the image's architecture.
+    """
     if of_image and of_image != of_type:
         raise CloudRefusal(f"image: {order.image!r} is for {of_image}, but {order.instance_type!r} has {of_type}")
 
 
 def check_disk(order: Order, *, image_gb: float, type_gb: int = 0) -> None:
-    """Raise CloudRefusal if the image does not fit on the disk. `type_gb`: its size, where the type decides that."""
+    """Raise CloudRefusal if the image does not fit on the disk.
+
+    `type_gb` is the disk size if the type fixes it.
+    """
     disk_gb = type_gb or order.disk_size_gb
     if 0 < disk_gb < image_gb:
         field = "instance_type" if type_gb else "disk_size_gb"

@@ -1,4 +1,4 @@
-"""Requests to the HTTP API of a provider: repeated where that is safe, and never faster than the provider allows."""
+"""Send requests to a cloud provider's HTTP API, retrying where that is safe and respecting rate limits."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_a
 
 TIMEOUT_S = 30.0
 PATIENCE_S = 20.0
-"""How long a request is repeated. Longer pauses are left to the caller."""
+"""How long a request is retried. If a longer wait is needed, the caller must retry."""
 ATTEMPTS = 4
 _LONGEST_PAUSE_S = 3600.0
 _WORDS = 1000
@@ -26,12 +26,11 @@ Authorise = Callable[[httpx2.Request], Awaitable[None]]
 
 
 class Fault(msgspec.Struct, frozen=True):
-    """An error in the provider's words.
+    """A provider's error response, parsed and classified.
 
     Attributes:
-        throttled: the request had no effect, and may be repeated after `pause_s`, or after the `Retry-After` of the
-            answer.
-        refused: the provider would refuse it again, though its status says that the server failed.
+        throttled: the request had no effect, and may be retried after `pause_s` or the response's `Retry-After`.
+        refused: a retry would fail too, even though the HTTP status indicates a server error.
     """
 
     message: str
@@ -42,11 +41,11 @@ class Fault(msgspec.Struct, frozen=True):
 
 
 class Api:
-    """One account.
+    """An HTTP client for one account at a cloud provider, with authentication, retries and rate limiting.
 
     Args:
-        name: of the provider, for errors.
-        fault: reads an unsuccessful answer.
+        name: the provider's name, for error messages.
+        fault: parses an error response.
     """
 
     def __init__(
@@ -75,7 +74,7 @@ class Api:
         headers: Mapping[str, str] | None = None,
         repeat: bool = True,
     ) -> Any:
-        """The answer's JSON; None if it has no body. See `ask`."""
+        """Send a request as `ask` does, and return the decoded JSON response, or None if the body is empty."""
         content = None if body is None else msgspec.json.encode(body)
         more = {} if body is None else {"Content-Type": "application/json"}
         answer = await self.ask(
@@ -96,9 +95,11 @@ class Api:
         headers: Mapping[str, str] | None = None,
         repeat: bool = True,
     ) -> httpx2.Response:
-        """The successful answer. Without `repeat`, the request is sent only once.
+        """Send a request and return the successful response.
 
-        Raises CloudRefusal, CloudMissing, CloudAway.
+        Temporary failures are retried unless `repeat` is False.
+
+        Raises CloudRefusal, CloudMissing or CloudAway.
         """
         pauses = Backoff(first_s=0.5, last_s=8.0)
         deadline = trio.current_time() + PATIENCE_S
@@ -143,7 +144,7 @@ class Api:
 
     def _error(self, answer: httpx2.Response) -> CloudError:
         fault = self._fault(answer)
-        # Proxies answer with pages.
+        # Proxies respond with HTML pages, which are useless as messages.
         is_text = fault.message.strip() and not fault.message.lstrip().startswith("<")
         words = f"{self._name}: {fault.message[:_WORDS] if is_text else f'answers {answer.status_code}'}"
         pause_s = min(_LONGEST_PAUSE_S, parse_retry_after_s(answer) or fault.pause_s)
@@ -158,7 +159,7 @@ class Api:
 
 
 def json_of(answer: httpx2.Response) -> dict[str, Any]:
-    """The object in an answer; an empty one if it has none, as from a proxy."""
+    """Return a response's JSON object, or an empty dict if it has none, as with an error page from a proxy."""
     try:
         content = msgspec.json.decode(answer.content)
     except msgspec.DecodeError:

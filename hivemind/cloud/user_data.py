@@ -1,7 +1,7 @@
-"""What a new machine executes at its first boot: it installs the engine and Hivemind from the cluster, and joins.
+"""Build a cloud machine's first-boot script, which installs a container engine and Hivemind, and joins.
 
-The script contains the install script, so the machine executes nothing that it got over the network unchecked: the join
-token proves the program (`hivemind/installation/unpack.py`).
+The script embeds the install script, so the machine never runs unverified code from the network. Hivemind itself is
+downloaded from the cluster and authenticated with the join token (`hivemind/installation/unpack.py`).
 """
 
 from __future__ import annotations
@@ -50,19 +50,19 @@ exit 1
 
 
 def join_script(*, token: str, servers: tuple[str, ...], members: tuple[str, ...], within_s: float) -> str:
-    """Return the script by which a new cloud machine installs Hivemind and joins.
+    """Return the shell script with which a new cloud machine installs Hivemind and joins the cluster.
 
     Args:
-        servers: the URLs of nodes that give the program.
-        members: HOST:PORT of the nodes that admit the machine.
-        within_s: how long it tries.
+        servers: the URLs of nodes to download Hivemind from.
+        members: HOST:PORT of the nodes to join through.
+        within_s: how long the script keeps trying.
     """
     values = {
         "'@TOKEN@'": quote(token),
         "@SECONDS@": str(int(within_s)),
         "@SERVERS@": " ".join(map(quote, servers)),
         "'@MEMBERS@'": quote(",".join(members)),
-        # EC2 takes only 16 KiB of user data, so the comments stay out.
+        # Strip comments, because EC2 limits user data to 16 KiB.
         "@INSTALL@": re.sub(r"(?m)^ *# .*\n", "", script()),
         "@PROGRESS@": _read_progress_module(),
     }
@@ -75,7 +75,10 @@ def _read_progress_module() -> str:
 
 
 def cloud_config(content: str) -> str:
-    """User data by which cloud-init executes the script `content` once. It is JSON, which YAML contains."""
+    """Return cloud-init user data that runs the script `content` once.
+
+    It is written as JSON, which is valid YAML.
+    """
     packed = base64.b64encode(gzip.compress(content.encode(), mtime=0)).decode()
     file = {"path": _PATH, "permissions": "0700", "encoding": "gz+b64", "content": packed}
     return "#cloud-config\n" + json.dumps({"write_files": [file], "runcmd": [["sh", _PATH]]}, indent=1) + "\n"

@@ -1,7 +1,8 @@
-"""Where each node's peer channel is.
+"""Resolves node ids to the addresses of their peer channels (node-to-node RPC).
 
-Gossip has the newest addresses. Before this node gossips, they come from the replicated state; before it has that,
-from the member that admitted it, or from the file of `known_peers`. A seed that has responded overrides what is stored.
+Gossip has the newest addresses. Until this node gossips, the addresses come from the replicated state. Until it has
+that state, they come from the member that admitted it or from the `known_peers` file. The address of a seed node that
+has responded overrides a stored address.
 """
 
 from __future__ import annotations
@@ -28,18 +29,18 @@ class AddressBook:
         self._suggested: dict[str, Address] = {}
 
     def use_members(self, members: Mapping[str, Member]) -> None:
-        """`members` is membership's live view."""
+        """Start resolving addresses from `members`, the live view of the gossip membership."""
         self._members = members
 
     def suggest(self, node_id: str, address: Address) -> None:
-        """Use `address` until `withdraw`, unless gossip has a live one."""
+        """Use `address` for the node until `withdraw` is called, unless gossip has a live address for it."""
         self._suggested[node_id] = address
 
     def withdraw(self, node_id: str) -> None:
         self._suggested.pop(node_id, None)
 
     def find_stored(self, node_id: str) -> Address | None:
-        """Return the address in the replicated state, or else the one that was known at the start."""
+        """Return the node's address from the replicated state, or else the address that was known at startup."""
         node = self._fsm.state.nodes.get(node_id)
         return self._at_start.get(node_id) if node is None else (node.facts.address, node.facts.peer_port)
 
@@ -55,7 +56,7 @@ class AddressBook:
         return member.endpoint if member is not None else self._at_start.get(node_id)
 
     def others(self, node_id: str) -> dict[str, Address]:
-        """All nodes but `node_id` that the state or the start knows, to begin gossip with."""
+        """Return the stored addresses of all nodes except `node_id`, for joining gossip."""
         addresses = dict(self._at_start)
         for node in self._fsm.state.nodes.values():
             addresses[node.id] = (node.facts.address, node.facts.peer_port)

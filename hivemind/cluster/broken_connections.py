@@ -1,6 +1,6 @@
-"""Ends this machine's connections to replicas that are off, fenced or without network, so that clients connect again.
+"""Resets TCP connections to containers that are powered off, fenced or offline, so that clients reconnect.
 
-Such a replica sends no reset, and a client that waits for an answer would wait for hours.
+Such a container cannot send a TCP reset itself, so a client on this machine would otherwise wait hours for a response.
 """
 
 from __future__ import annotations
@@ -27,21 +27,26 @@ from runtime.network.overlay.plan import gateway6, node_addresses
 log = structlog.get_logger()
 
 _PAUSES_S = (0.0, 1.0, 2.0, 4.0, 8.0)
-"""Before each attempt. Packets get lost, and clients connect to an old address until all rules have changed."""
+"""The delay before each reset attempt.
+
+Resets are repeated because packets get lost, and because clients keep connecting to an old address until all firewall
+rules have changed.
+"""
 _PAUSES_AT_START_S = (0.0, 4.0)
 _LOOK_S = 0.2
 
 Spared = Callable[[], Collection[str]]
 Reset = Callable[[Collection[Subnet], Spared], Awaitable[int]]
-"""As `resets.reset_connections`."""
+"""The signature of `resets.reset_connections`."""
 
 
 class _CutOff(Struct, frozen=True):
-    """The replicas of a writer that is being replaced, or was.
+    """The containers on a volume's old writer node, which a failover is replacing or has replaced.
 
     Attributes:
-        since_s: the start of the failover or its end, in Unix seconds.
-        is_replaced: whether their tasks have left the state, so that other tasks may have the addresses by now.
+        since_s: when the failover started or, once it is complete, ended, in Unix seconds.
+        is_replaced: whether the containers' tasks have left the cluster state, so that other tasks may now have their
+            addresses.
     """
 
     node_id: str
@@ -51,7 +56,10 @@ class _CutOff(Struct, frozen=True):
 
 
 class BrokenConnections:
-    """Each call of `caught_up` returns when this node's replica of the state is up to date."""
+    """Watches the cluster state, and resets this machine's connections to containers that are gone.
+
+    `caught_up` waits until the local state is up to date.
+    """
 
     def __init__(
         self,
@@ -88,8 +96,11 @@ class BrokenConnections:
             await _try_reset(self._reset, node_id, [node.subnet, node.subnet6], tuple)
 
     async def _follow_writers(self, nursery: trio.Nursery) -> None:
-        """Also acts on the last failover of each group, because it may have happened while this daemon was down."""
-        # In an earlier state, a writer may be cut off that serves again.
+        """Reset the connections to the old writer's containers after each volume failover.
+
+        This includes each group's most recent failover, which may have happened while this daemon was down.
+        """
+        # A stale state may show a writer as fenced although it is serving again.
         await self._caught_up()
         known: set[_CutOff] = set()
         while True:
@@ -118,7 +129,10 @@ class BrokenConnections:
             await _try_reset(self._reset, cut_off.node_id, cut_off.addresses, spared)
 
     async def _follow_addresses(self, nursery: trio.Nursery) -> None:
-        """An engine that stops may end the holder of a network before the replica has closed its sockets."""
+        """Reset the connections to containers that restarted or changed their address while their task was running.
+
+        A stopping engine may kill the container that holds a network namespace before the app has closed its sockets.
+        """
         await self._caught_up()
         before = self._fsm.state
         nursery.start_soon(self._reset_missed)
@@ -131,13 +145,13 @@ class BrokenConnections:
             before = after
 
     async def _reset_missed(self) -> None:
-        """Reset the connections to the replicas that other nodes have lost while this daemon was down."""
+        """Reset the connections to containers that disappeared from other nodes while this daemon was down."""
         for pause_s in _PAUSES_AT_START_S:
             await trio.sleep(pause_s)
             # The daemon may have hung meanwhile, and not know of new replicas.
             await self._caught_up()
             nodes = self._fsm.state.nodes.values()
-            # Only a ready node has told the cluster of all its replicas.
+            # Only ready nodes have reported all of their containers to the cluster.
             ready = [node for node in nodes if node.status is NodeStatus.READY and node.id != self._node_id]
             subnets = [each for node in ready for each in (node.subnet, node.subnet6)]
             of_nodes = [each for node in ready if node.subnet for each in node_addresses(node.subnet)]
@@ -151,7 +165,7 @@ class BrokenConnections:
 
 
 async def reset_replaced_writers(fsm: StateMachine, node_id: str, reset: Reset) -> None:
-    """Reset the connections to the writers that failovers have left behind on a node, once."""
+    """Make one attempt to reset the connections to containers that volume failovers left behind on a node."""
     groups = (each for each in fsm.state.volume_groups.values() if each.promotion and each.promotion.former == node_id)
     if addresses := [address for group in groups for address in group.former_addresses]:
         await _try_reset(reset, node_id, addresses, partial(_list_used, fsm))
@@ -168,9 +182,10 @@ async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None]
 
 
 def _map_interrupted(before: State, after: State) -> dict[str, list[str]]:
-    """Return by node the former addresses of the replicas that were stopped or started in the midst of a run.
+    """Return the old addresses, by node, of containers that stopped or started while their task stayed running.
 
-    A start counts, too: the end of a holder may go unseen, and the replica may get the same address again.
+    A start also counts, because the loss of the network namespace may go unnoticed and the container may get the same
+    address again.
     """
 
     def describe_run(task: Task) -> object:
@@ -187,5 +202,5 @@ def _map_interrupted(before: State, after: State) -> dict[str, list[str]]:
 
 
 def _list_used(fsm: StateMachine, others: Collection[str] = ()) -> set[str]:
-    """Return the addresses that replicas have now, and `others`."""
+    """Return the addresses that tasks currently have, plus `others`."""
     return {address for task in fsm.state.tasks.values() for address in task.addresses if address} | set(others)

@@ -1,4 +1,4 @@
-"""Compares this node's clock with those of the voters, and keeps an alert raised while it is wrong."""
+"""Compares this node's clock with the Raft voters' clocks, and keeps an alert raised while it is wrong."""
 
 from __future__ import annotations
 
@@ -27,13 +27,16 @@ log = structlog.get_logger()
 SERVICE = "node.clock"
 PERIOD_S = 30.0
 LOOK_S = 2.0
-"""The period while the clock is wrong, or no majority has confirmed it since the start."""
+"""The check interval while the clock is wrong, or has not been confirmed by a majority since startup."""
 _TIMEOUT_S = 1.0
 _MOST_ASKED = 5
 
 
 class ClockWatch:
-    """`list_peers` returns the nodes to ask: the leader, if one is known, then the voters, then others."""
+    """Periodically compares this node's clock with its peers' clocks, and alerts if it is wrong.
+
+    `list_peers` returns the nodes to ask, in order: the leader if one is known, the voters, then other nodes.
+    """
 
     def __init__(
         self,
@@ -59,7 +62,7 @@ class ClockWatch:
     async def run(self) -> None:
         """Run until cancelled."""
         async with trio.open_nursery() as nursery:
-            # Apart, because a proposal may wait long for a leader.
+            # In a separate task, because a proposal may wait a long time for a leader.
             nursery.start_soon(self._keep_alert)
             began_s = compared_s = trio.current_time()
             while True:
@@ -71,12 +74,12 @@ class ClockWatch:
                     compared_s = now_s
 
     async def compare(self) -> None:
-        """Ask other nodes for their time once, which takes two seconds at most."""
+        """Compare the clock with other nodes' clocks once. Takes at most two seconds."""
         if not self._was_synchronised and is_synchronised():
             self._was_synchronised = True
             self._clock.follow_machine()
         peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MOST_ASKED]
-        # Hundreds of nodes must not open connections to all voters twice a minute.
+        # Ask a single peer first, so that hundreds of nodes do not connect to all voters twice a minute.
         if self._clock.is_confirmed and any(map(self._clock.confirm, await self._ask(peers[:1]))):
             return
         readings = await self._ask(peers)
@@ -94,7 +97,7 @@ class ClockWatch:
             except (PeerError, msgspec.ValidationError) as error:
                 log.debug("clock_not_read", node=node_id, reason=str(error))
                 return
-            # This process may have been stopped while the answer waited.
+            # Discard a late response: this process may have been suspended while the response was waiting.
             if trio.current_time() - asked_s <= 2 * _TIMEOUT_S:
                 answers.append((trio.current_time(), reading))
 
@@ -124,7 +127,7 @@ class ClockWatch:
 
 
 def describe_error(node_id: str, reading: Reading) -> Problem:
-    """Return the alert about a clock that its daemon does not follow."""
+    """Return the alert for a system clock that is so wrong that the daemon does not follow it."""
     error_s = reading.machine_s - reading.agreed_s
     way = "ahead" if error_s > 0 else "behind"
     headline = f"the clock of node {node_id} is {way}"

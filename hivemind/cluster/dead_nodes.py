@@ -1,4 +1,4 @@
-"""The nodes that gossip holds dead, known seconds before the leader has moved their tasks."""
+"""Tracks the nodes that gossip considers dead, which is known seconds before the leader moves their tasks."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ log = structlog.get_logger()
 
 
 class DeadNodes:
-    """`ids` is replaced only when a node dies, leaves or comes back."""
+    """The ids of dead and departed nodes. The `ids` set is replaced only when a node dies, leaves or returns."""
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership
         self.ids: frozenset[str] = frozenset()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Keep `ids` up to date until cancelled."""
         async with self._membership.changes(vitals=False) as changes:
             self._refresh()
             async for _ in changes:

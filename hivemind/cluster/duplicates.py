@@ -1,7 +1,8 @@
-"""Refuses a second daemon with the identity of a running node, such as a booted snapshot, and raises an alert.
+"""Rejects a second daemon with a running node's identity, such as a booted VM snapshot, and raises an alert.
 
-A certificate names a node, not a machine. So a hello also names the run of the daemon (its boot ID). If this node knows
-another run of that node, it checks whether that one still responds. `hivemind.lifecycle.clones` is the refused side.
+A certificate identifies a node, not a machine, so the connection handshake also carries a boot ID, which identifies one
+run of the daemon. If this node knows another boot ID for that node, it probes whether that daemon still responds.
+`hivemind.lifecycle.clones` implements the rejected side.
 """
 
 from __future__ import annotations
@@ -32,15 +33,19 @@ log = structlog.get_logger()
 
 SERVICE = "node.boot"
 PROBE_TIMEOUT_S = 1.0
-"""Well below the timeout of the connection whose hello waits for the probe."""
+"""Probe timeout. It is well below the timeout of the connection whose handshake waits for the probe."""
 _CONFIRM_TIMEOUT_S = 0.5
-"""Below the time for which a starting daemon waits for a refusal."""
+"""Timeout for confirming the local state. It is below the time that a starting daemon waits for a rejection."""
 _SILENT_S = 10.0
-"""For this time, an address that has not responded is not probed again."""
+"""How long an address that did not respond is exempt from further probes."""
 
 
 class _Probe(Struct, frozen=True):
-    """A probe that found no other daemon. `boot_id` is the claimed one; `is_same` says whether it responded there."""
+    """The cached result of a probe that found no second daemon.
+
+    `boot_id` is the boot ID claimed in the handshake. `is_same` says whether that same daemon responded at the probed
+    address.
+    """
 
     boot_id: str
     is_same: bool
@@ -55,9 +60,10 @@ def describe_duplicate(node_id: str, running: Address, second: Address) -> str:
 
 
 class DuplicateGuard:
-    """Checks the hellos of other nodes. `boot_id` names this run of the daemon, and `members` is gossip's live view.
+    """Checks the handshakes of other nodes for duplicate identities.
 
-    `read_barrier` returns once a leader has confirmed this node's state, or raises Unavailable.
+    `boot_id` identifies this run of the daemon, and `members` is the live gossip view. `read_barrier` returns once the
+    leader has confirmed that the local state is current, or raises `Unavailable`.
     """
 
     def __init__(
@@ -88,7 +94,7 @@ class DuplicateGuard:
         return self._boot_id
 
     async def check(self, node_id: str, claim: Claim, source: str) -> Refused | None:
-        """Return the refusal for a hello from the IP address `source`; None if it is accepted."""
+        """Check a handshake from the IP address `source`. Return the rejection, or None to accept it."""
         others = self._list_other_runs(node_id, claim)
         for address in others:
             if await self._has_other_daemon(node_id, address, claim):
@@ -106,12 +112,13 @@ class DuplicateGuard:
         return Refused(NAME_IN_USE, f"node {node_id} is still considered alive at {member.address}:{member.port}")
 
     async def _must_stay_out(self, node_id: str, claim: Claim) -> bool:
-        """Return whether the claiming one of two daemons is refused permanently. The one in the replicated state stays.
+        """Return whether the connecting daemon must be rejected permanently.
 
-        A member that has missed the replacement of a machine would end the successor, so its state must be confirmed.
+        Of two daemons, the one recorded in the replicated state stays. The local state is confirmed with the leader
+        first, because a member that missed a machine's replacement would otherwise terminate the successor.
         """
         with trio.move_on_after(_CONFIRM_TIMEOUT_S), suppress(Unavailable):
-            # Only a starting daemon greets its own node, so this refusal interrupts nothing.
+            # Only a starting daemon connects to its own node id, so this rejection interrupts nothing.
             if node_id != self._channel.node_id:
                 await self._read_barrier()
             node = self._fsm.state.nodes.get(node_id)
@@ -119,7 +126,7 @@ class DuplicateGuard:
         return False
 
     def _list_other_runs(self, node_id: str, claim: Claim) -> list[Address]:
-        """Return the addresses at which gossip or the replicated state has another run of the node's daemon."""
+        """Return the addresses at which gossip or the replicated state lists the node with a different boot ID."""
         runs: list[tuple[Address | None, str]] = []
         if (member := self._members.get(node_id)) is not None and member.is_live:
             meta = gossip_meta.unpack(member.meta)
@@ -151,7 +158,7 @@ class DuplicateGuard:
         self._found.set()
 
     async def run(self) -> None:
-        """Raise the alerts, as soon as there is a leader. Runs until cancelled."""
+        """Raise an alert for each detected duplicate, as soon as there is a leader. Runs until cancelled."""
         while True:
             await self._found.wait()
             self._found = trio.Event()

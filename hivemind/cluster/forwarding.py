@@ -1,4 +1,7 @@
-"""Proposals from any node to the leader: the `Submit` of `consensus.replica.proposer`, over the peer channel."""
+"""Forwards Raft proposals from any node to the leader over the peer channel (node-to-node RPC).
+
+This implements the `Submit` interface of `consensus.replica.proposer`.
+"""
 
 from __future__ import annotations
 
@@ -15,11 +18,17 @@ from runtime.peers.errors import PeerError, PeerRefusal
 
 SERVICE = "raft.propose"
 BATCH_SERVICE = "raft.propose_batch"
-"""Takes several entries in one call, which costs both nodes more than an entry does. Nodes before level 4 lack it."""
+"""The RPC that proposes several entries at once. Nodes below feature level 4 do not have it.
+
+Batching pays off because a call costs both nodes more than an entry does.
+"""
 MAX_PIECES = 1024
 BATCH_ENTRIES, BATCH_BYTES = 256, 512 * 1024
 LEADER_CHANGE_WAIT_S = 0.2
-"""A planned change of leaders is over by then. For an unplanned one, the proposer waits and tries again."""
+"""How long to wait for a new leader after a rejection.
+
+A planned leadership transfer finishes within this time. After an unplanned change, the proposer waits and retries.
+"""
 
 
 class _Calls(Protocol):
@@ -32,17 +41,18 @@ class _Request(Struct, frozen=True):
 
 
 class _Failure(Struct, frozen=True):
-    """Why an entry of a batch is not committed. If `ambiguous`, it may still be."""
+    """The reason why an entry of a batch was not committed. If `ambiguous` is set, it may still be committed."""
 
     message: str
     ambiguous: bool
 
 
 class _Batch:
-    """The entries that are submitted to one leader in one turn of the event loop. The first one's task sends them.
+    """The entries submitted to one leader in one iteration of the event loop, sent by the first entry's task.
 
     Attributes:
-        failures: for each entry, once `over` is set. None: nothing was proposed, and each task sends its own entry.
+        failures: the result for each entry, valid once `over` is set. None means that nothing was proposed, and each
+            task must send its own entry.
     """
 
     def __init__(self, leader_id: str, entry: bytes, deadline_s: float) -> None:
@@ -54,7 +64,9 @@ class _Batch:
         self._bytes = len(entry)
 
     def add(self, leader_id: str, entry: bytes, deadline_s: float) -> bool:
-        """Add an entry, unless it does not fit, is for another leader, or must be answered sooner."""
+        """Add an entry to the batch. Return False if it does not fit, is for another leader, or has an earlier
+        deadline.
+        """
         if leader_id != self.leader_id or deadline_s < self.deadline_s:
             return False
         if len(self.entries) >= BATCH_ENTRIES or self._bytes + len(entry) > BATCH_BYTES:
@@ -71,7 +83,7 @@ def _describe_call_error(error: PeerError) -> _Failure:
 
 
 def _read_request(body: Any) -> _Request:
-    """Raises PeerRefusal."""
+    """Parse and validate a proposal request. Raises `PeerRefusal` if it is invalid."""
     try:
         asked = msgspec.convert(body, _Request)
     except msgspec.ValidationError as error:
@@ -82,7 +94,7 @@ def _read_request(body: Any) -> _Request:
 
 
 class Forwarding:
-    """Has the pieces of an entry committed: by this node where it leads, else by the leader."""
+    """Gets an entry's chunks committed: locally if this node is the leader, and otherwise through the leader."""
 
     def __init__(self, raft: RaftNode, calls: _Calls) -> None:
         self._raft = raft
@@ -90,10 +102,12 @@ class Forwarding:
         self._gathering: _Batch | None = None
 
     async def submit(self, pieces: list[bytes], timeout_s: float) -> None:
-        """Returns when the pieces are committed. If a node refuses them and another becomes leader, asks that one.
+        """Propose an entry's chunks, and wait until they are committed.
+
+        If a node rejects them and another node becomes the leader, retry with the new leader.
 
         Raises:
-            NotAccepted: they are not committed; if it is `ambiguous`, they may still be.
+            NotAccepted: the chunks were not committed. If the error is `ambiguous`, they may still be.
         """
         deadline_s = trio.current_time() + timeout_s
         while True:
@@ -119,9 +133,9 @@ class Forwarding:
             raise NotAccepted(failure.message, ambiguous=failure.ambiguous) from error
 
     async def _send_in_batch(self, leader_id: str, entry: bytes, deadline_s: float) -> bool:
-        """Have `entry` committed together with others. Returns False if it was not proposed and must be sent alone.
+        """Commit `entry` in a batch with other entries. Return False if it was not proposed and must be sent alone.
 
-        Raises NotAccepted.
+        Raises `NotAccepted` if the proposal fails.
         """
         batch = self._gathering
         if batch is not None and batch.add(leader_id, entry, deadline_s):
@@ -151,7 +165,8 @@ class Forwarding:
 
     async def _send_batch(self, batch: _Batch) -> None:
         count = len(batch.entries)
-        # This stands if the task is cancelled, or the answer has another length. The others then try again.
+        # The default result, if this task is cancelled or the response has the wrong length. The other tasks then
+        # retry.
         batch.failures = [_Failure(f"no response from {batch.leader_id}", ambiguous=True)] * count
         try:
             answer = await self._call(batch.leader_id, BATCH_SERVICE, batch.entries, batch.deadline_s)
@@ -171,7 +186,9 @@ class Forwarding:
         return await self._calls.call(leader_id, service, body, timeout_s=timeout_s)
 
     async def _leader_changes(self, seen: Leadership, deadline_s: float) -> bool:
-        """Whether the leader is no longer that of `seen`, now or within `LEADER_CHANGE_WAIT_S`."""
+        """Wait up to `LEADER_CHANGE_WAIT_S` for the leader to differ from that of `seen`, and return whether it
+        does.
+        """
         with trio.move_on_at(min(deadline_s, trio.current_time() + LEADER_CHANGE_WAIT_S)):
             while self._raft.leadership.leader_id == seen.leader_id:
                 await self._raft.wait_leadership(self._raft.leadership)
@@ -179,26 +196,31 @@ class Forwarding:
         return False
 
     async def submit_here(self, pieces: list[bytes], timeout_s: float) -> None:
-        """As `submit`, but fails where this node does not lead: the orchestrator's plans end with its leadership."""
+        """Like `submit`, but fail if this node is not the leader.
+
+        The orchestrator uses this, because its plans are valid only while this node leads.
+        """
         await self._propose(pieces, timeout_s)
 
     async def serve(self, peer: str, body: Any) -> dict[str, Any]:
-        """Answers other nodes' `submit`; registered as `SERVICE`.
+        """Handle a proposal forwarded by another node's `submit`. Registered as `SERVICE`.
 
         Raises:
-            PeerRefusal: ``not_leader`` (nothing was proposed) or ``unknown`` (the pieces may still be committed).
+            PeerRefusal: ``not_leader`` (nothing was proposed) or ``unknown`` (the chunks may still be committed).
         """
         asked = _read_request(body)
         try:
             await self._propose(asked.pieces, asked.timeout_s)
         except NotAccepted as error:
             raise PeerRefusal("unknown" if error.ambiguous else "not_leader", str(error)) from error
-        # The peer answers its client when its own replica has applied the entry, so it must learn of the commit soon.
+        # Send the commit index now, because the peer responds to its client only after it has applied the entry.
         self._raft.send_commit(peer)
         return {}
 
     async def serve_batch(self, peer: str, body: Any) -> Any:
-        """Answers with a `_Failure` or None for each piece, which is a whole entry; registered as `BATCH_SERVICE`.
+        """Handle a batch of forwarded entries, and return a `_Failure` or None for each.
+
+        Each item of the request is a whole entry. Registered as `BATCH_SERVICE`.
 
         Raises:
             PeerRefusal: ``not_leader``; nothing was proposed.

@@ -1,6 +1,8 @@
-"""On the leader: restarts the waits that are dated in the future, and raises an alert about such events.
+"""Leader task that handles stored timestamps that lie in the future because a clock was wrong.
 
-A clock that was ahead cannot be told from one that is behind, so only an admin may have events and expiries rewritten.
+Timers whose start is in the future are restarted automatically. Future event and expiry times only raise an alert, and
+an admin must request their correction: a clock that used to be ahead is indistinguishable from a clock that is now
+behind.
 """
 
 from __future__ import annotations
@@ -28,13 +30,16 @@ log = structlog.get_logger()
 
 LOOK_S = 5.0
 SEARCH_S = 3600.0
-"""A search reads all rows. It also runs when a node begins to lead, and after a step of cluster time."""
+"""Interval between scans, each of which reads all rows.
+
+A scan also runs when a node becomes the leader, and after cluster time jumps.
+"""
 ALERT_SEARCH_S = 60.0
-"""The period while timestamps are in the future."""
+"""Interval between scans while there are timestamps in the future."""
 
 
 async def watch_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer, leads: Callable[[], bool]) -> None:
-    """Run until cancelled."""
+    """Scan periodically for future timestamps while this node is the leader. Runs until cancelled."""
     due_s, searched = -math.inf, None
     while True:
         await trio.sleep(LOOK_S)
@@ -46,7 +51,7 @@ async def watch_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer
 
 
 async def _search(clock: Clock, fsm: StateMachine, proposer: Proposer) -> float:
-    """Restart waits and update the alert. Returns the seconds until the next search."""
+    """Restart future-dated timers and update the alert. Return the seconds until the next scan."""
     # In a thread, because a new leader must not miss heartbeats while it inspects the row types for the first time.
     if (rewind := await trio.to_thread.run_sync(_plan_rewind, fsm.state, clock.now_s())) is not None:
         log.warning("future_times_found", action="restarting waits")
@@ -62,7 +67,7 @@ async def _search(clock: Clock, fsm: StateMachine, proposer: Proposer) -> float:
 
 
 def _plan_rewind(state: State, now_s: float) -> RewindWaits | RewindTimes | None:
-    """Return the command that restarts waits, if any is in the future. Reads all rows."""
+    """Return the command that restarts future-dated timers, or None if there are none. Reads all rows."""
     if state.feature_level < COMMANDS_SINCE[RewindWaits]:
         older = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s, only_waits=True)
         return older if any(list_future_s(row, older) for _, row in list_rows(state)) else None

@@ -1,4 +1,4 @@
-"""Membership's stream exchanges, as calls of the peer channel."""
+"""Carries the gossip protocol's request-response exchanges as RPCs over the peer channel."""
 
 from __future__ import annotations
 
@@ -10,13 +10,16 @@ from membership import EXCHANGE_KINDS, Membership
 
 
 class GossipExchange:
-    """Implements `membership.StreamExchange`."""
+    """Implements `membership.StreamExchange` with peer channel calls."""
 
     def __init__(self, channel: PeerChannel) -> None:
         self._channel = channel
 
     async def exchange(self, name: str, kind: str, payload: bytes, *, timeout_s: float) -> bytes:
-        """Raises PeerError, and ValueError for an answer that is not bytes."""
+        """Send a gossip payload to a member, and return its response.
+
+        Raises `PeerError` if the call fails, and `ValueError` if the response is not bytes.
+        """
         answer = await self._channel.call(name, _service(kind), payload, timeout_s=timeout_s)
         if not isinstance(answer, bytes):
             raise ValueError(f"{name} responded to {kind} with {type(answer).__name__}")
@@ -24,7 +27,7 @@ class GossipExchange:
 
 
 def serve_exchanges(channel: PeerChannel, membership: Membership) -> None:
-    """Registers this node's side of all exchanges."""
+    """Register the handlers for all kinds of gossip exchange on the peer channel."""
 
     async def serve(kind: str, peer: str, payload: Any) -> bytes:
         return await membership.serve_exchange(peer, kind, payload)

@@ -1,4 +1,4 @@
-"""What a daemon tells about itself by gossip: the `meta` of its member, at most 512 bytes."""
+"""The metadata that a daemon publishes about itself through gossip: its member's `meta`, at most 512 bytes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Intent(enum.StrEnum):
 
 
 class GossipMeta(Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"boot_id": "b", "intent": "i"}):
-    """`boot_id` names one run of the daemon."""
+    """A daemon's gossip metadata. `boot_id` identifies one run of the daemon."""
 
     boot_id: str
     intent: Intent = Intent.NONE
@@ -29,7 +29,7 @@ def pack(meta: GossipMeta) -> bytes:
 
 
 def unpack(data: bytes) -> GossipMeta | None:
-    """None where the member's version sends something that this one cannot read."""
+    """Decode gossip metadata. Return None if the member's version sends a format that this one cannot read."""
     try:
         return msgspec.msgpack.decode(data, type=GossipMeta)
     except msgspec.DecodeError:

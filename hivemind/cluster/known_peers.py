@@ -1,8 +1,7 @@
-"""The members' addresses as this node last knew them, kept on disk.
+"""Stores the members' last known addresses on disk, so that nodes find each other after a full restart.
 
-When all nodes start at the same time, there is no gossip yet. The log has the addresses, too, but a node applies an
-entry only after a leader has confirmed that it is committed, and a leader needs the votes of the others. With this file
-the nodes find each other.
+When all nodes start at the same time, there is no gossip yet. The Raft log also has the addresses, but a node applies
+an entry only after a leader confirms that it is committed, and electing a leader requires reaching the other nodes.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ _decoder: msgspec.msgpack.Decoder[list[KnownPeer]] = msgspec.msgpack.Decoder(lis
 
 
 def load(data_dir: Path) -> list[KnownPeer]:
-    """Empty where the file is missing or cannot be read: it only says where to look first."""
+    """Load the stored peers. Return an empty list if the file is missing or unreadable, since it is only a hint."""
     try:
         return _decoder.decode((data_dir / FILE).read_bytes())
     except FileNotFoundError:
@@ -38,10 +37,10 @@ def load(data_dir: Path) -> list[KnownPeer]:
 
 
 class PeerKeeper:
-    """Writes the file whenever the addresses in the replicated state change.
+    """Rewrites the known-peers file whenever the addresses in the replicated state change.
 
     Args:
-        at_start: the addresses that are written first, until the replica has some.
+        at_start: the addresses to write first, until the replicated state has some.
     """
 
     def __init__(self, data_dir: Path, fsm: StateMachine, at_start: Iterable[KnownPeer]) -> None:
@@ -50,7 +49,7 @@ class PeerKeeper:
         self._at_start = list(at_start)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Until cancelled. An error is logged, and the file is written at the next change."""
+        """Keep the file up to date until cancelled. A failed write is logged, and retried at the next change."""
         await self._write(self._at_start)
         task_status.started()
         written = self._at_start

@@ -1,4 +1,4 @@
-"""Keeps the last credible time and its steps on disk, so that the next daemon notices if its clock has jumped."""
+"""Stores the last trusted time and the clock's jumps on disk, so that the next daemon can detect a new jump."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PERIOD_S = LEAP_S / 3
 
 
 def load(data_dir: Path) -> Record | None:
-    """Return the last record; None if the file is missing or cannot be read."""
+    """Return the stored clock record, or None if the file is missing or unreadable."""
     try:
         stored: Record | float = msgspec.json.decode((data_dir / FILE).read_bytes(), type=Record | float)
     except FileNotFoundError:
@@ -31,7 +31,7 @@ def load(data_dir: Path) -> Record | None:
 
 
 async def save(data_dir: Path, clock: Clock) -> None:
-    """Write the clock's record. An error is only logged: an older time just delays expiries."""
+    """Write the clock's record to disk. Errors are only logged, because an older time merely delays expiries."""
     try:
         await trio.to_thread.run_sync(durable.write, data_dir / FILE, msgspec.json.encode(clock.make_record()))
     except OSError as error:
@@ -39,7 +39,7 @@ async def save(data_dir: Path, clock: Clock) -> None:
 
 
 async def keep(data_dir: Path, clock: Clock) -> None:
-    """Save periodically, and soon after a step or a new verdict about the clock. Runs until cancelled."""
+    """Save the clock's record periodically, and soon after a jump or a change in trust. Runs until cancelled."""
 
     def summarize() -> object:
         return clock.is_doubted, clock.read().is_rejected, clock.steps

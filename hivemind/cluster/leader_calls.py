@@ -1,7 +1,7 @@
-"""Calls to the leader, which end when another node leads, and go through a relay if the link to it is broken.
+"""RPCs to the Raft leader that abort when the leader changes, and use a relay if the direct link is broken.
 
-A machine that loses power closes no connection. The others elect a new leader after about a second, and calls to the
-old one would wait for their timeouts of several seconds, with all writes of this node behind them.
+A machine that loses power does not close its connections. The other nodes elect a new leader after about a second, but
+calls to the old leader would otherwise wait several seconds for their timeouts, and block all of this node's writes.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 RELAY_SERVICE = "relay"
 LAST_ANSWERS_S = 0.05
-"""How long a former leader may still answer. After a planned change, its answers are on their way."""
+"""How long to keep waiting for a former leader. After a planned transfer, its responses are still in flight."""
 
 
 class LeaderReplaced(PeerUnreachable):
-    """A call was given up, because another node leads now. The former leader may have handled it."""
+    """A call was abandoned because another node became the leader. The former leader may have handled it."""
 
 
 class _Relayed(msgspec.Struct, frozen=True):
@@ -32,7 +32,7 @@ class _Relayed(msgspec.Struct, frozen=True):
 
 
 class LeaderCalls:
-    """Calls end early only while `run` is in progress."""
+    """Makes RPCs to the leader. They abort on a leader change only while `run` is running."""
 
     def __init__(self, raft: RaftNode, channel: PeerChannel) -> None:
         self._raft = raft
@@ -40,7 +40,7 @@ class LeaderCalls:
         self._called: dict[trio.CancelScope, str] = {}
 
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any:
-        """As `PeerChannel.call`, for the node that leads now. Also raises LeaderReplaced."""
+        """Call the current leader, like `PeerChannel.call`. Also raises `LeaderReplaced` if the leader changes."""
         with trio.CancelScope() as scope:
             self._called[scope] = node_id
             try:
@@ -53,16 +53,17 @@ class LeaderCalls:
         raise LeaderReplaced(node_id, "another node is the leader now", ambiguous=True)
 
     async def serve_relay(self, peer: str, body: Any) -> Any:
-        """Make a call of the log for a node that has no link to the leader; registered as `RELAY_SERVICE`.
+        """Relay a Raft call for a node that has no link to the leader. Registered as `RELAY_SERVICE`.
 
         Raises:
-            PeerRefusal: the leader's own, ``not_leader`` (it was not delivered) or ``unknown`` (it may have been).
+            PeerRefusal: the leader's own rejection, ``not_leader`` (the call was not delivered) or ``unknown`` (it may
+                have been delivered).
         """
         try:
             asked = msgspec.convert(body, _Relayed)
         except msgspec.ValidationError as error:
             raise PeerRefusal("not_leader", f"not a call to relay: {error}") from error
-        # Other services depend on who calls them.
+        # Other services cannot be relayed, because they depend on the caller's identity.
         if not asked.service.startswith("raft."):
             raise PeerRefusal("not_leader", f"the service {asked.service} is not relayed")
         try:
@@ -73,7 +74,10 @@ class LeaderCalls:
             raise PeerRefusal("unknown" if getattr(error, "ambiguous", True) else "not_leader", str(error)) from error
 
     async def run(self) -> None:
-        """Until cancelled. While no leader is known, calls go on: the old one may only be slow."""
+        """Abort the calls to a former leader whenever another node takes over. Runs until cancelled.
+
+        While no leader is known, calls continue, because the old leader may only be slow.
+        """
         seen = self._raft.leadership
         while True:
             seen = await self._raft.wait_leadership(seen)

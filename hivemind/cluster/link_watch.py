@@ -1,7 +1,10 @@
-"""At the leader: reports broken links and unreachable nodes, and moves the leadership to a voter that reaches everyone.
+"""Leader task that detects partial network partitions.
 
-Gossip probes indirectly and over UDP, so it holds a node alive that cannot get its assignments. The evidence here is
-the replication of the log. Durations count from the start of the term, so a new leader observes before it acts.
+It reports broken links and unreachable nodes, and transfers leadership to a voter that can reach every node.
+
+Gossip probes indirectly and over UDP, so it can consider a node alive that cannot receive its task assignments. This
+module therefore uses Raft log replication as its evidence. Durations count from the start of the term, so a new leader
+observes before it acts.
 """
 
 from __future__ import annotations
@@ -34,9 +37,12 @@ log = structlog.get_logger()
 PROBE_SERVICE = "links.probe"
 POLL_S = 2.0
 LASTING_S = 10.0
-"""Longer than a link takes to reconnect, and than a node takes to find a relay."""
+"""How long a link must stay broken to count. This is longer than reconnecting or finding a relay takes."""
 _LASTING_WITHOUT_GOSSIP_S = 30.0
-"""In addition to `lost_after_s`, since a node that gossip does not hold alive is usually declared lost before."""
+"""Extra delay, on top of `lost_after_s`, before marking a node unreachable if gossip does not consider it alive.
+
+Such a node is usually declared lost first.
+"""
 _MOVE_PAUSE_S = 30.0
 _TRANSFER_TIMEOUT_S = 2.0
 _PING_TIMEOUT_S = 4.0
@@ -46,11 +52,11 @@ _MAX_NAMED = 3
 
 K = TypeVar("K", bound=Hashable)
 Link = tuple[str, str]
-"""The node that connects, and the node that it connects to."""
+"""A directed link: (source node, target node)."""
 
 
 class _Ages(Generic[K]):
-    """How long each of a changing set of facts has been true."""
+    """Tracks how long each member of a changing set has been in the set."""
 
     def __init__(self) -> None:
         self._since_s: dict[K, float] = {}
@@ -61,9 +67,10 @@ class _Ages(Generic[K]):
 
 
 class LinkWatch:
-    """`proposer` submits only while this node leads. `is_alive` returns gossip's verdict on a node.
+    """Watches the links between nodes while this node is the leader.
 
-    `lost_after_s` is how long a node that gossip doubts may be silent before it is lost.
+    `proposer` must submit only while this node leads. `is_alive` returns whether gossip considers a node alive.
+    `lost_after_s` is how long a node that gossip suspects may stay silent before it is declared lost.
     """
 
     def __init__(
@@ -120,7 +127,10 @@ class LinkWatch:
                 yield MarkUnreachable(node.id, _describe_unreachable(node, self._raft.node_id))
 
     async def _move_leadership(self, broken: Set[Link]) -> None:
-        """Only a voter that reaches everyone takes over. It has no reason to pass the leadership on."""
+        """Transfer leadership to a voter that can reach every node, if there is one.
+
+        Such a voter has no reason to transfer leadership again.
+        """
         raft, nodes = self._raft, self._fsm.state.nodes
         affected = {node_id for link in broken for node_id in link}
         learners = [node_id for node_id in nodes if node_id not in raft.voters and raft.responds(node_id)]
@@ -138,7 +148,7 @@ class LinkWatch:
                 return
 
     async def serve_probe(self, peer: str, body: Any) -> list[str]:
-        """Return those of the given nodes that this one cannot call; registered as `PROBE_SERVICE`."""
+        """Ping the given nodes, and return those that this node cannot reach. Registered as `PROBE_SERVICE`."""
         try:
             node_ids = msgspec.convert(body, list[str])
         except msgspec.ValidationError as error:
@@ -159,10 +169,10 @@ class LinkWatch:
 
 
 def should_move(state: State, leader_id: str, broken: Collection[Link]) -> bool:
-    """Return whether the leadership should move now because of the `broken` links.
+    """Return whether leadership should be transferred now because of the `broken` links.
 
-    A move interrupts backups and restore tests, so it waits for them while relays carry the log. It does not wait if a
-    cut-off node writes a fenced volume, because leases are not relayed.
+    A transfer interrupts backups and restore tests, so it waits for them while relays carry the Raft log. It does not
+    wait if a node that is cut off from the leader writes a fenced volume, because lease requests are not relayed.
     """
     cut_off = {node_id for link in broken if leader_id in link for node_id in link} - {leader_id}
     if not cut_off:
@@ -173,7 +183,7 @@ def should_move(state: State, leader_id: str, broken: Collection[Link]) -> bool:
 
 
 def describe_links(state: State, links: Collection[Link]) -> Problem:
-    """Return the one alert about all broken links."""
+    """Return a single alert that covers all broken links."""
     pairs = sorted(link for link in links if link[0] < link[1] or link[::-1] not in links)
     texts = [
         f"nodes {source} and {target} cannot connect to each other"

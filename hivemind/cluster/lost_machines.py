@@ -1,4 +1,4 @@
-"""Tells the lost nodes whose machine is off from those that only lack a daemon, and whose containers still serve."""
+"""Distinguishes lost nodes that are powered off from those whose containers still serve without a daemon."""
 
 from __future__ import annotations
 
@@ -17,20 +17,22 @@ from runtime.waiting import wait_first
 
 PERIOD_S = 0.5
 _MISSES = 4
-"""The unanswered pings in a row after which a machine counts as off."""
+"""The number of consecutive missed pings after which a machine counts as powered off."""
 _OFF_PERIOD_S = 3.0
 
 Ping = Callable[[Collection[str], float], Awaitable[Collection[str]]]
-"""Returns those of some addresses that answer within some seconds."""
+"""Pings the given addresses, and returns those that respond within the given number of seconds."""
 
 
 class LostMachines:
-    """Pings lost nodes through the overlay. Without it, their containers are out of reach anyway.
+    """Pings lost nodes over the overlay network to find out whether their machines are still running.
 
-    The `silent` nodes count, too: without a quorum, as in a cluster of two, no leader ever declares them lost.
+    Nodes outside the overlay are not pinged, because their containers are unreachable anyway. The `silent` nodes, which
+    gossip does not consider alive, are pinged too: without a quorum, as in a two-node cluster, no leader ever declares
+    them lost.
 
     Attributes:
-        off: the ids of the nodes that do not answer. It is replaced when it changes.
+        off: the ids of the nodes that do not respond. The set is replaced on every change.
     """
 
     def __init__(self, fsm: StateMachine, node_id: str, ping: Ping, silent: SilentNodes) -> None:
@@ -44,19 +46,21 @@ class LostMachines:
         self.off: frozenset[str] = frozenset()
 
     def _list_lost(self, state: State) -> list[Node]:
-        """Return the lost nodes that share the overlay with this one. It is called for each entry of the log."""
+        """Return the lost nodes that share the overlay with this node. Cached, since it is called for each log
+        entry.
+        """
         if self._lost[0] is not state.nodes:
             lost = [node for node in state.nodes.values() if node.status is NodeStatus.LOST and _is_in_overlay(node)]
             self._lost = state.nodes, lost if _is_in_overlay(state.nodes.get(self._node_id)) else []
         return self._lost[1]
 
     def find_serving(self, state: State) -> frozenset[str]:
-        """Return the ids of the lost nodes that have tasks, and are not known to be off. This node may be one."""
+        """Return the ids of the lost nodes that have tasks and are not known to be off. May include this node."""
         with_tasks = (node.id for node in self._list_lost(state) if state.task_ids_by_node.get(node.id))
         return frozenset(with_tasks) - self.off
 
     async def wait_changed(self, off: frozenset[str]) -> None:
-        """Return when `self.off` is no longer `off`."""
+        """Wait until `self.off` is no longer `off`."""
         while self.off is off:
             await self._changed.wait()
 
@@ -86,7 +90,7 @@ class LostMachines:
                 await trio.sleep_until(began_s + PERIOD_S)
 
     def _list_doubted(self, state: State) -> list[Node]:
-        """Return the other nodes of the overlay that are lost or silent."""
+        """Return the other nodes on the overlay that are lost or silent."""
         silent = self._silent.find() if _is_in_overlay(state.nodes.get(self._node_id)) else ()
         nodes = (*self._list_lost(state), *(node for node in map(state.nodes.get, silent) if node is not None))
         return [node for node in nodes if node.id != self._node_id and _is_in_overlay(node)]

@@ -1,4 +1,7 @@
-"""What the orchestrator needs (`hivemind/orchestrator/deps.py`), from this node's Raft, gossip and peer channel."""
+"""Adapters that implement the orchestrator's dependencies with this node's Raft, gossip and peer channel.
+
+The interfaces are defined in `hivemind/orchestrator/deps.py`.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +73,7 @@ class LeaderRaft:
 
 
 class GossipMembers:
-    """Implements MemberSource over Membership. `changed` needs `run`."""
+    """Implements `MemberSource` on top of `Membership`. `changed` works only while `run` is running."""
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership
@@ -103,7 +106,7 @@ class GossipMembers:
 
 
 def node_metrics_of(membership: Membership) -> NodeMetrics:
-    """The members' load and network coordinates, by this node's gossip."""
+    """Return the members' load and network coordinates, as known from gossip."""
     busy = {}
     for name, packed in membership.vitals.items():
         vitals = unpack(packed)
@@ -115,13 +118,13 @@ def node_metrics_of(membership: Membership) -> NodeMetrics:
 
 
 def cpu_use_of(membership: Membership) -> dict[str, float]:
-    """The used share of each member's CPU, by this node's gossip."""
+    """Return each member's CPU utilization from 0 to 1, as known from gossip."""
     found = {name: unpack(packed) for name, packed in membership.vitals.items()}
     return {name: vitals.cpu_percent / 100 for name, vitals in found.items() if vitals is not None}
 
 
 class CpuCounters:
-    """Reads the CPU counters of tasks where they run (`Deps.cpu_times`)."""
+    """Reads tasks' CPU counters from the node that runs them. Implements `Deps.cpu_times`."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -135,7 +138,7 @@ class CpuCounters:
 
 
 class LastLines:
-    """Reads the end of a task's log where it runs (`Deps.last_lines`)."""
+    """Reads the last lines of a task's log from the node that runs it. Implements `Deps.last_lines`."""
 
     def __init__(self, gateway: ContainerGateway) -> None:
         self._gateway = gateway
@@ -150,7 +153,7 @@ class LastLines:
 
 
 class Ping:
-    """Returns when a node has answered over the peer channel. Raises PeerError."""
+    """A callable that pings a node over the peer channel. It raises `PeerError` if the node does not respond."""
 
     def __init__(self, channel: PeerChannel) -> None:
         self._channel = channel
@@ -159,5 +162,5 @@ class Ping:
         await self._channel.call(node_id, PING_SERVICE, None, timeout_s=PING_TIMEOUT_S)
 
     async def serve(self, peer: str, body: object) -> None:
-        """Answers other nodes; registered as `PING_SERVICE`."""
+        """Respond to another node's ping. Registered as `PING_SERVICE`."""
         await trio.lowlevel.checkpoint()

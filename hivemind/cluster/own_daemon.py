@@ -1,4 +1,4 @@
-"""Calls the daemon of a data directory with that node's own identity, for commands that run on its machine."""
+"""Lets local CLI commands call the daemon of a data directory, authenticated with that node's own identity."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _TIMEOUT_S = 20.0
 
 
 async def call_own_daemon(data_dir: Path, service: str, request: Any) -> Any:
-    """Return the response.
+    """Call a peer service on the local daemon, and return its response.
 
     Raises:
         PeerUnreachable, PeerTimeout, PeerRefusal

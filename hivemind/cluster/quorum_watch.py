@@ -1,4 +1,7 @@
-"""This node's own view of a lost quorum. Without a leader no alert can be stored, so each survivor derives it."""
+"""Detects a lost Raft quorum locally.
+
+No alert can be stored without a leader, so each surviving node computes the alert itself.
+"""
 
 from __future__ import annotations
 
@@ -25,16 +28,19 @@ from hivemind.orchestrator.members import MemberSource, MemberState
 log = structlog.get_logger()
 
 SHOW_AFTER_S = 5.0
-"""How long a node is without a leader and without a majority of the voters before it shows the alert."""
+"""How long a node must be without a leader and a majority of the voters before it shows the alert."""
 _ELECTION_S = 45.0
-"""The same while it reaches a majority. Elections on very slow disks take tens of seconds."""
+"""The same delay for a node that does reach a majority. Elections on very slow disks take tens of seconds."""
 NOTIFY_AFTER_S = 20.0
-"""How long the alert lasts before it is sent, so that a daemon that crashes and restarts notifies nobody."""
+"""How long the alert must last before notifications are sent, so that a quick crash and restart notifies nobody."""
 _POLL_S = 1.0
 
 
 class _Loss(Struct, frozen=True):
-    """`silent` are the nodes that gossip does not hold alive. `since_s` is on the loop's clock."""
+    """An ongoing loss of quorum.
+
+    `silent` are the nodes that gossip does not consider alive. `since_s` is on the event loop's clock.
+    """
 
     alert: Alert
     silent: frozenset[str]
@@ -42,11 +48,11 @@ class _Loss(Struct, frozen=True):
 
 
 class QuorumWatch:
-    """Derives the alert while this node has no leader.
+    """Computes the lost-quorum alert while this node has no leader.
 
     Args:
-        explain_address: returns what to do if this machine has lost its address; otherwise "".
-        restart_grace_s: how long a daemon that has announced its restart may be away.
+        explain_address: returns advice if this machine has lost its IP address, and otherwise "".
+        restart_grace_s: how long a daemon that has announced its restart may be unreachable.
     """
 
     def __init__(
@@ -83,14 +89,18 @@ class QuorumWatch:
                 self._publish(None)
 
     def explain(self) -> str:
-        """Return which voters are missing and what to do; "" if this node has a leader or reaches a majority."""
+        """Return which voters are missing and what to do, or "" if this node has a leader or reaches a majority."""
         missing = self._raft.list_missing_voters()
         if self._raft.leader_id is not None or not self._lacks_majority(missing):
             return ""
         return self._describe_lost_address() or describe_missing(self._raft.node_id, missing, len(self._raft.voters))
 
     def add_observations(self, state: State) -> State:
-        """Return `state` as users should see it: during a loss, with the alert, and the silent nodes as unreachable."""
+        """Return `state` as users should see it.
+
+        While quorum is lost, the alert is added, and the nodes that gossip does not consider alive are marked
+        unreachable.
+        """
         if (loss := self._loss) is None:
             return state
         if self._observed is None or self._observed[0] is not state or self._observed[1] != loss:
@@ -101,7 +111,7 @@ class QuorumWatch:
         return None if self._loss is None else self._loss.alert
 
     def should_notify(self) -> bool:
-        """Whether the loss has lasted, and this node is the one of the survivors that sends the alert."""
+        """Return whether quorum has been lost for long enough, and this node is the survivor chosen to notify."""
         loss, nodes = self._loss, self._fsm.state.nodes
         if loss is None or trio.current_time() < loss.since_s + NOTIFY_AFTER_S:
             return False
@@ -109,7 +119,7 @@ class QuorumWatch:
         return self._raft.node_id == min((each for each in able if each not in loss.silent), default=None)
 
     async def wait_polled(self) -> None:
-        """Return after the next poll during a loss, and at its end."""
+        """Wait for the next poll while quorum is lost, or for quorum to return."""
         await self._polled.wait()
 
     def _publish(self, loss: _Loss | None) -> None:
@@ -155,7 +165,7 @@ class QuorumWatch:
         return bool(missing) and 2 * len(missing) >= len(self._raft.voters)
 
     def _find_planned_s(self, node_id: str) -> float:
-        """Return how long the node may be away, because its restart was announced; 0 if it was not."""
+        """Return how many seconds the node may be unreachable because of an announced restart, or 0."""
         state = self._fsm.state
         run = find_running_reboot(state)
         if run is not None and (run.step.node_id, run.step.stage) == (node_id, "rebooting"):
@@ -181,7 +191,7 @@ class QuorumWatch:
 
 
 def describe_missing(node_id: str, missing: Sequence[str], voters: int) -> str:
-    """Say which of the `voters` the node cannot reach, and what to do."""
+    """Return a message that names the voters that the node cannot reach, and says what to do."""
     names, is_one = ", ".join(missing), len(missing) == 1
     who = f"the only voter, {names}" if voters == 1 else f"{len(missing)} of {voters} voters ({names})"
     return (
@@ -192,7 +202,10 @@ def describe_missing(node_id: str, missing: Sequence[str], voters: int) -> str:
 
 
 def _add_loss(state: State, loss: _Loss, node_id: str) -> State:
-    """The silent nodes are not marked as lost, because nothing is rescheduled and no volume fails over."""
+    """Return `state` with the lost-quorum alert added and the silent nodes marked unreachable.
+
+    They are not marked lost, because without a quorum nothing is rescheduled and no volume fails over.
+    """
     draft = Draft(state, index=0, time_s=loss.alert.created_at_s, command_id=CommandId("observed", 1))
     draft.put(loss.alert)
     condition = NodeCondition(

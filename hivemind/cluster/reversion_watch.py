@@ -1,4 +1,4 @@
-"""Tells the cluster of the nodes whose log, as the leader has seen, went back to an earlier state."""
+"""Reports to the cluster when the leader sees that a node's Raft log has reverted to an earlier state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _LOOK_S = 2.0
 
 
 async def report_reversions(raft: RaftNode, fsm: StateMachine, proposer: Proposer) -> None:
-    """Run until cancelled."""
+    """Log each reversion that Raft detects, and record it in the cluster state. Runs until cancelled."""
     while True:
         await trio.sleep(_LOOK_S)
         for node_id, evidence in raft.take_reversions().items():

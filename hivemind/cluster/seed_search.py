@@ -1,6 +1,6 @@
-"""Finds the members whose addresses have changed, by asking which node is at each address that this one knows.
+"""Finds cluster members whose IP addresses have changed, by asking each known address which node it is.
 
-One contact is enough: gossip then tells both sides where the other members are.
+One successful contact is enough, because gossip then tells both sides where the other members are.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MAX_STORED = 5
 
 
 class SeedSearch:
-    """`seeds` are the addresses of the setting `join`."""
+    """Probes seed and stored addresses for missing members. `seeds` are the addresses in the `join` setting."""
 
     def __init__(
         self,

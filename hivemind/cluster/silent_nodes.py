@@ -1,7 +1,8 @@
-"""The nodes to whose replicas this node sends no traffic, although no leader has declared them lost.
+"""Tracks silent nodes: nodes that gossip does not consider alive, but that no leader has declared lost yet.
 
-A floating address moves within seconds and without a quorum. Its new holder must not wait for an election and a
-verdict, or in a cluster of two for a leader that never comes, before it stops sending clients to a dead machine.
+This node sends no traffic to their containers. A floating IP address moves within seconds and without a quorum, and its
+new holder must stop sending clients to the dead machine immediately. It cannot wait for an election and the leader's
+decision, and a two-node cluster would never get a leader.
 """
 
 from __future__ import annotations
@@ -18,17 +19,20 @@ from hivemind.cluster.gossip_meta import Intent
 from membership import Member, MemberState
 
 SETTLE_S = 5.0
-"""How long a silent node that returns with a new daemon stays silent at least. Its containers may have ended with the
-machine, and the state has them as running until the node reports them."""
+"""The minimum time for which a node that returns with a new daemon still counts as silent.
+
+Its containers may have died with the machine, but the cluster state shows them as running until the node reports.
+"""
 
 
 class SilentNodes:
-    """Finds the nodes that hold tasks and that gossip does not hold alive, in a cluster with floating addresses.
+    """Finds the nodes that have tasks but are not alive in gossip. Active only if floating addresses exist.
 
     Args:
-        members: returns gossip's members, by node id.
-        changed: returns at the next change of a member.
-        restart_grace_s: how long a daemon that has announced its restart may be away. Its containers go on meanwhile.
+        members: returns the gossip members, by node id.
+        changed: waits for the next change of a member.
+        restart_grace_s: how long a daemon that has announced its restart may be unreachable. Its containers keep
+            running in the meantime.
     """
 
     def __init__(
@@ -44,7 +48,7 @@ class SilentNodes:
         self._changed = changed
         self._restart_grace_s = restart_grace_s
         self._silent_boots: dict[str, str] = {}
-        """The run of the daemon that has fallen silent, by node id."""
+        """The boot ID of the daemon that went silent, by node id."""
 
     def find(self) -> frozenset[str]:
         """Return the ids of the nodes that are silent now."""
@@ -68,13 +72,13 @@ class SilentNodes:
         return node is not None and node.holds_tasks and node.boot_id != _read_boot(member)
 
     async def wait_any(self) -> None:
-        """Return when a node is silent."""
+        """Wait until at least one node is silent."""
         while (first_s := min(self._list_times().values(), default=math.inf)) > trio.current_time():
             with trio.move_on_at(first_s):
                 await self._changed()
 
     def _list_times(self) -> dict[str, float]:
-        """Return from when each node that is away counts as silent, by trio's clock."""
+        """Return the time from which each unreachable node counts as silent, on trio's clock."""
         state, times = self._fsm.state, {}
         for node_id, member in self._members().items() if state.addresses else ():
             node = state.nodes.get(node_id)

@@ -1,7 +1,7 @@
-"""Keeps an alert raised while the disk with this node's Raft log is slow.
+"""Keeps an alert raised while the disk that holds this node's Raft log is slow.
 
-A slow flush of the log starts a series of probes, so an idle node writes nothing. The alert needs every probe of the
-series to be slow: a disk that is merely busy has fast moments.
+Probing starts only after a slow flush of the log, so an idle node writes nothing. The alert is raised only if every
+probe in a series is slow, because a disk that is merely busy has fast moments.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ from consensus.replica.state_machine import StateMachine
 log = structlog.get_logger()
 
 SLOW_S = 0.25
-"""Ten times the sync of a rotating disk. From here on, the syncs of an election take longer than its timeout."""
+"""The fsync duration that counts as slow: ten times that of a spinning disk.
+
+At this speed, the fsyncs of an election take longer than the election timeout.
+"""
 LASTING_S = 30.0
 """How long all probes must be slow to raise the alert, or fast to resolve it."""
 _POLL_S = 2.0
@@ -33,9 +36,9 @@ _KIND = AlertKind.DISK_SLOW
 
 
 async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
-    """Return the seconds that a small write and its sync take in `folder`, but at most `LASTING_S`.
+    """Return how many seconds a small write and fsync take in `folder`, capped at `LASTING_S`.
 
-    `threads` limits the probes that a hung disk holds.
+    `threads` limits how many probe threads a hung disk can block.
     """
 
     def write() -> None:
@@ -54,7 +57,10 @@ async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
 
 
 class SlowDiskWatch:
-    """`get_flush_s` returns the duration of the log's last flush, and `probe` times a new sync."""
+    """Probes the disk after slow log flushes, and raises and resolves the slow-disk alert.
+
+    `get_flush_s` returns the duration of the log's last flush, and `probe` times a new fsync.
+    """
 
     def __init__(
         self,
@@ -90,7 +96,10 @@ class SlowDiskWatch:
                     await self._report(describe_disk(self._node_id, fastest_s))
 
     async def _probe_series(self, *, slow: bool) -> float | None:
-        """Return the fastest probe if all were slow, or all fast, for `LASTING_S`; None after the first that is not."""
+        """Probe for `LASTING_S`, and return the shortest probe duration.
+
+        All probes must be slow if `slow` is set, and fast otherwise. Return None as soon as one is not.
+        """
         end_s, times_s = trio.current_time() + LASTING_S, []
         while trio.current_time() < end_s:
             times_s.append(await self._probe())

@@ -1,12 +1,12 @@
-"""Compares the replicas of all nodes, and replaces a replica that differs.
+"""Detects diverged state machines by comparing fingerprints across nodes, and repairs them.
 
-About every hundred entries, each replica stores a fingerprint of its state (consensus/replica/state_machine.py). The
-leader asks all live nodes for their newest one. The fingerprint of most voters is right, and in a tie that of the
-leader. A node that differs answers the API with 503 until it has installed the state of another node, first on its
-disk, then in memory. A leader that differs hands over the leadership first.
+About every hundred log entries, each node records a fingerprint of its state (consensus/replica/state_machine.py). The
+leader asks all live nodes for their fingerprint at its latest checkpoint. The fingerprint that most voters have is
+correct; in a tie, the leader's is. A diverged node responds to API requests with 503 until it has installed another
+node's state, first on disk and then in memory. A diverged leader first transfers leadership.
 
-A node also replaces its state when it writes a snapshot and finds that its rows do not match the fingerprint of the
-entries that made them (consensus/replica/snapshot.py).
+A node also replaces its state if, while writing a snapshot, it finds that its rows do not match the fingerprint of the
+entries that produced them (consensus/replica/snapshot.py).
 """
 
 from __future__ import annotations
@@ -42,22 +42,25 @@ _CHUNK_BYTES = 256 * 1024
 
 
 class _WrongState(Struct, frozen=True):
-    """This node's state is wrong at log index `index`. `source` is a node with the right state; None: not known."""
+    """A notice that this node's state is wrong at log index `index`.
+
+    `source` is a node with the correct state, or None if none is known.
+    """
 
     index: int
     source: str | None
 
 
 class _StateRequest(Struct, frozen=True):
-    """Asks for a state as of log index `at_least` or later."""
+    """A request for the state as of log index `at_least` or later."""
 
     at_least: int
 
 
 def differing(fingerprints: Mapping[str, bytes], voters: Sequence[str], leader_id: str) -> dict[str, str]:
-    """The nodes whose fingerprint is wrong, each with a node that has the right state.
+    """Map each node with a wrong fingerprint to a node that has the correct state.
 
-    `fingerprints`: node → fingerprint; that of the leader must be among them.
+    `fingerprints` is keyed by node id, and must include the leader.
     """
     votes = Counter(fingerprints[voter] for voter in voters if voter in fingerprints)
     most = max(votes.values(), default=0)
@@ -76,7 +79,7 @@ class StateCheck:
 
     Args:
         members: the ids of the live nodes.
-        folder: for files of states that are being sent.
+        folder: holds the temporary snapshot files that are sent to other nodes.
     """
 
     def __init__(
@@ -101,7 +104,7 @@ class StateCheck:
 
     @property
     def unfit(self) -> str | None:
-        """Why this node's replica must not answer now; None where it may."""
+        """The reason why this node's state must not be used to serve requests now, or None if it may be."""
         if self._wrong is None:
             return None
         return (
@@ -110,7 +113,7 @@ class StateCheck:
         )
 
     def report_damage(self, reason: str) -> None:
-        """Reports that this node has found its own state damaged."""
+        """Log that this node has found its own state damaged, and start replacing the state."""
         log.critical("state_damaged", node=self._raft.node_id, reason=reason)
         self._start_replacing(_WrongState(self._fsm.index, None))
 
@@ -120,7 +123,7 @@ class StateCheck:
             self._replace.set()
 
     async def run(self) -> None:
-        """Compares the replicas while this node leads, and replaces its own state when that is wrong."""
+        """Compare the nodes' states while this node leads, and replace this node's state whenever it is wrong."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._replace_when_wrong)
             while True:
@@ -163,7 +166,7 @@ class StateCheck:
             log.warning("doubt_not_told", node=node_id, reason=str(error))
 
     async def serve_checkpoint(self, peer: str, body: Any) -> bytes | None:
-        """This node's fingerprint at the index in `body`, once it has applied that; None where it has none."""
+        """Return this node's fingerprint at the log index in `body`, after applying it, or None if there is none."""
         if not isinstance(body, int):
             raise PeerRefusal("invalid", "expected an index")
         with trio.move_on_after(_ANSWER_TIMEOUT_S):
@@ -172,14 +175,14 @@ class StateCheck:
         return None if self._wrong is not None else self._fsm.checkpoints.get(body)
 
     async def serve_wrong_state(self, peer: str, body: Any) -> None:
-        """The leader reports that this node's state is wrong."""
+        """Handle the leader's notice that this node's state is wrong."""
         await trio.lowlevel.checkpoint()
         wrong = msgspec.convert(body, _WrongState)
         log.critical("state_differs", node=self._raft.node_id, index=wrong.index, told_by=peer, source=wrong.source)
         self._start_replacing(wrong)
 
     async def serve_state(self, peer: str, request: Any, stream: PeerStream) -> None:
-        """Sends this node's state as a snapshot file."""
+        """Stream this node's state to a peer as a snapshot file."""
         wanted = msgspec.convert(request, _StateRequest)
         if self._wrong is not None:
             raise PeerRefusal("unavailable", "this node's own state is wrong")

@@ -1,8 +1,9 @@
-"""The state by which this node directs traffic: its replica, with its own observations while it has no leader.
+"""The view of the cluster state that this node routes traffic by: the Raft state plus local observations.
 
-A node that starts containers without a leader cannot report them. Its replica still has their addresses from before,
-which other containers may have now, and it counts the replicas on machines that are switched off as running.
-Later, only the nodes of `silent_nodes` and `lost_machines` make the two differ.
+A node that starts containers while there is no leader cannot report them. Its Raft state then still has their old
+addresses, which other containers may now use, and shows the containers of powered-off machines as running. This view
+corrects both. Once the node has found a leader, the view differs from the Raft state only for the nodes tracked by
+`silent_nodes` and `lost_machines`.
 """
 
 from __future__ import annotations
@@ -26,10 +27,10 @@ LOOK_S = 0.25
 
 
 def with_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
-    """Return `state` with the `reports` of the node `node_id`.
+    """Return `state` with the task `reports` of node `node_id` applied.
 
-    Replicas on nodes other than `heard` get no traffic if their app has a serving replica on one of these. Otherwise
-    they keep it, because containers outlive their daemon.
+    Replicas on nodes outside `heard` are taken out of traffic if their app has a serving replica on a node in `heard`.
+    Otherwise they keep receiving traffic, because containers outlive their daemon.
     """
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
     for task_id, report in reports.items():
@@ -47,7 +48,7 @@ def with_observations(state: State, node_id: str, reports: Mapping[str, TaskRepo
 
 
 def with_last_resorts(state: State, serving: Set[str]) -> State:
-    """Return `state` in which the lost nodes `serving` only lack their daemon, so that their replicas get traffic."""
+    """Return `state` with the lost nodes in `serving` marked as restarting, so that their replicas get traffic."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
     for node_id in serving:
         draft.put_node(replace(state.nodes[node_id], status=NodeStatus.RESTARTING))
@@ -55,17 +56,19 @@ def with_last_resorts(state: State, serving: Set[str]) -> State:
 
 
 class TrafficReplica(StateMachine):
-    """Mirrors `replica` for the parts that direct traffic. It applies no entries of its own.
+    """A view of the state machine `replica`, corrected by local observations, for components that route traffic.
 
-    Its watch also advances when the observations change, so its index may be higher than that of the log.
+    It applies no log entries itself. Its watch also advances when the observations change, so the watch's index may be
+    higher than the log's.
 
     Args:
         unreported: returns the reports about this node's tasks that the cluster has not accepted yet, by task id.
-        heard: returns the ids of the nodes that gossip holds alive.
-        silent: the nodes whose replicas are left out after this node has found its first leader.
-        find_serving: returns the lost nodes whose replicas may still serve. They get traffic if no others do.
-        caught_up: returns once `replica` has caught up with a leader.
-        alone_after_s: how long after its start a node without a leader begins to start containers.
+        heard: returns the ids of the nodes that gossip considers alive.
+        silent: the nodes whose replicas get no traffic, once this node has found its first leader.
+        find_serving: returns the lost nodes whose replicas may still be serving. They get traffic only if no others
+            can.
+        caught_up: waits until `replica` has caught up with the leader.
+        alone_after_s: how long after startup a node without a leader begins to start containers.
     """
 
     def __init__(
@@ -88,7 +91,7 @@ class TrafficReplica(StateMachine):
         self._silent = silent
         self._find_serving = find_serving
         self._doubts = trio.Event()
-        """Is set when the mirror has stopped, because a node was lost."""
+        """Set when this view stops following the Raft state directly, because a node is lost or silent."""
         self._has_started = False
         self._caught_up = caught_up
         self._alone_after_s = alone_after_s
@@ -101,7 +104,10 @@ class TrafficReplica(StateMachine):
         self._mirror()
 
     def _is_mirroring(self) -> bool:
-        """The loss of a node stops the mirror at once: else its replicas would be left out for a moment."""
+        """Return whether this view is currently an unmodified copy of the Raft state.
+
+        The loss of a node ends that immediately, because the node's replicas would otherwise briefly get no traffic.
+        """
         if self._has_started and not self._is_observing and self._find_serving(self._replica.state):
             self._is_observing = True
             self._doubts.set()
@@ -148,7 +154,7 @@ class TrafficReplica(StateMachine):
                 nursery.cancel_scope.cancel()
 
     async def _observe_start(self) -> None:
-        """Add this node's observations from `alone_after_s` on, until a leader has accepted its reports."""
+        """If no leader appears within `alone_after_s`, apply local observations until a leader accepts the reports."""
         with trio.move_on_after(self._alone_after_s):
             await self._caught_up()
             return
@@ -196,7 +202,7 @@ class TrafficReplica(StateMachine):
             await trio.sleep(LOOK_S)
 
     def _publish(self, state: State) -> None:
-        """Replace the state, and tell the listeners that anything may have changed."""
+        """Replace the state, and notify the listeners that anything may have changed."""
         apps = self.state.task_owners | state.task_owners
         self.state, self.index = state, self._replica.index
         self._corrections += 1

@@ -1,7 +1,7 @@
-"""Keeps an alert raised while this node's gossip probes are acknowledged only over TCP.
+"""Keeps an alert raised while UDP is blocked, so that this node's gossip probes succeed only over TCP.
 
-The TCP fallback keeps the cluster stable, so nothing else shows the fault. Dead peers acknowledge nothing, and a lossy
-network lets some datagrams through, so neither raises the alert.
+The TCP fallback keeps the cluster stable, so nothing else reveals the fault. Dead peers acknowledge nothing, and a
+lossy network lets some datagrams through, so neither raises the alert.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _MIN_FALLBACKS = 5
 
 
 async def watch_udp(node_id: str, fsm: StateMachine, proposer: Proposer, read_health: Callable[[], Health]) -> None:
-    """Run until cancelled. `read_health` returns gossip's counters."""
+    """Raise and resolve the blocked-UDP alert until cancelled. `read_health` returns gossip's counters."""
     working, since_s = read_health(), trio.current_time()
     while True:
         await trio.sleep(_POLL_S)

@@ -1,4 +1,4 @@
-"""The cluster as this node sees it, by Raft and gossip."""
+"""This node's view of the cluster (leader, voters and members), and the read barriers for consistent reads."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ BARRIER_SERVICE = "raft.barrier"
 INDEX_SERVICE = "raft.index"
 BARRIER_TIMEOUT_S = 3.0
 CALLER_TIMEOUT_S = 2.0
-"""How long a call of another node waits for this replica. It is well below the shortest timeout of a service."""
+"""How long another node's call waits for the local state to catch up. Well below the shortest service timeout."""
 _CATCH_UP_PAUSE_S = 0.1
 
 
 async def _ask_newest_leader(ask: Callable[[], Awaitable[int]]) -> int:
-    """Ask the leader for an index, and its successor if it is replaced before it answers."""
+    """Ask the leader for a log index, and ask again if the leader changes before it responds."""
     while True:
         with suppress(LeaderReplaced):
             return await ask()
 
 
 class _MemberViews(Mapping[str, MemberView]):
-    """The members at one moment. A member's view is made when it is read, since most requests need only a few."""
+    """A snapshot of the gossip members. Each view is built on access, because most requests need only a few."""
 
     def __init__(self, membership: Membership) -> None:
         self._members = {**membership.members}
@@ -66,11 +66,11 @@ class _MemberViews(Mapping[str, MemberView]):
 
 
 class ClusterView:
-    """Implements `api.deps.ClusterView`.
+    """Gives the API the cluster's Raft and gossip status. Implements `api.deps.ClusterView`.
 
     Args:
-        failing_parts: returns the names of the parts of this daemon that fail now.
-        unfit: why this node's replica must not answer now; None where it may.
+        failing_parts: returns the names of this daemon's components that are failing now.
+        unfit: returns why this node's state must not be used to serve requests now, or None if it may be.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class ClusterView:
         return self._raft.voters
 
     def agreed_cluster(self) -> Cluster:
-        """Raises Unavailable while this node's replica does not know its cluster yet."""
+        """Return the cluster's record. Raises `Unavailable` if this node has not replicated it yet."""
         cluster = self._fsm.state.cluster
         if cluster is None:
             raise Unavailable("this node has not caught up with its cluster yet")
@@ -138,7 +138,11 @@ class ClusterView:
         return self._quorum.explain()
 
     async def read_barrier(self) -> None:
-        """The leader confirms its leadership by a round of heartbeats, then this replica catches up with it."""
+        """Wait until the local state is current enough for a linearizable read. Raises `Unavailable`.
+
+        The leader confirms its leadership with a round of heartbeats, and this node then applies the log up to the
+        leader's index.
+        """
         try:
             with trio.fail_after(BARRIER_TIMEOUT_S):
                 await self._raft.wait_applied(await _ask_newest_leader(self._confirm_index))
@@ -158,16 +162,16 @@ class ClusterView:
         return self._raft.is_behind
 
     async def wait_for_leader_change(self, leader_id: str | None) -> None:
-        """Return once the leader that this node knows is not `leader_id`."""
+        """Wait until the known leader is no longer `leader_id`."""
         seen = self._raft.leadership
         while seen.leader_id == leader_id:
             seen = await self._raft.wait_leadership(seen)
 
     async def catch_up(self, *, confirmed: bool = False) -> None:
-        """Return when this replica has applied all that the leader has committed. Raises Unavailable.
+        """Wait until this node has applied everything that the leader has committed. Raises `Unavailable`.
 
         With `confirmed`, the leader first confirms its leadership, which takes one more round trip. Unlike
-        `read_barrier`, this sets no time limit for applying the entries.
+        `read_barrier`, this has no timeout for applying the entries.
         """
         ask = self._confirm_index if confirmed else self._fetch_index
         try:
@@ -191,7 +195,10 @@ class ClusterView:
         return int(await self._calls.call(leader_id, BARRIER_SERVICE, None, timeout_s=BARRIER_TIMEOUT_S))
 
     async def serve_index(self, peer: str, body: object) -> int:
-        """Respond to `catch_up` of another node; registered as `INDEX_SERVICE`. Raises PeerRefusal."""
+        """Return the leader's read index for another node's `catch_up`. Registered as `INDEX_SERVICE`.
+
+        Raises `PeerRefusal` if this node is not the leader.
+        """
         try:
             index = self._raft.get_read_index()
         except RaftError as error:
@@ -200,22 +207,22 @@ class ClusterView:
         return index
 
     async def wait_for_caller(self, index: int) -> None:
-        """Wait until this replica has applied `index`, which a calling node has, but at most `CALLER_TIMEOUT_S`."""
+        """Wait up to `CALLER_TIMEOUT_S` until this node has applied the log up to a calling node's `index`."""
         if self._fsm.index < index and self._raft.leader_id is not None:
             with trio.move_on_after(CALLER_TIMEOUT_S):
                 await self._fsm.watch.wait_for(index)
 
     def why_removed(self, node_id: str) -> str | None:
-        """Why the peer channel must refuse a node that has a certificate of this cluster.
+        """Return the rejection message for a node that was removed from the cluster but still has a certificate.
 
-        None for a member, and for a node that this replica does not know yet.
+        Return None for a member, and for a node that this node does not know yet.
         """
         if node_id not in self._fsm.state.removed_nodes:
             return None
         return f"node {node_id} was removed from the cluster; move its data-dir aside and join it again with a token"
 
     async def caught_up(self) -> None:
-        """Returns when this replica has caught up with a leader once."""
+        """Wait until the local state has caught up with a leader, retrying for as long as necessary."""
         while True:
             try:
                 await self.read_barrier()
@@ -226,13 +233,16 @@ class ClusterView:
                 return
 
     async def voteless(self, node_id: str) -> None:
-        """Returns when the node has no vote in the configuration that this node knows."""
+        """Wait until the node is not a voter in the Raft configuration that this node knows."""
         seen = self._raft.leadership
         while node_id in seen.voters:
             seen = await self._raft.wait_leadership(seen)
 
     async def serve_barrier(self, peer: str, body: object) -> int:
-        """The leader's side of `read_barrier`; registered as `BARRIER_SERVICE`. Raises PeerRefusal."""
+        """Handle another node's `read_barrier` on the leader. Registered as `BARRIER_SERVICE`.
+
+        Raises `PeerRefusal` if this node cannot confirm its leadership.
+        """
         try:
             index = await self._raft.read_barrier(timeout_s=BARRIER_TIMEOUT_S)
         except RaftError as error:

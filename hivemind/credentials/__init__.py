@@ -1,14 +1,14 @@
-"""The credentials of a running node and its cluster: storage, renewal and rotation.
+"""Storage, renewal and rotation of the keys and credentials of a node and its cluster.
 
-identity_keeper.py  this node's identity file; renewal.py: its certificate
-gossip_keys.py      gossip encryption keys
-token_keys.py       the keys that sign the API's tokens
-password_reset.py   a new password for an admin who has forgotten it
-member_key_rotation.py  rotates the member key of all nodes
-ca_rotation.py      rotates the cluster's CA
-mount_passwords.py  encrypts the passwords of volumes that earlier versions have stored
-sealing.py          encryption of secrets in the replicated state
-registry_logins.py  logins to image registries, from secrets and credential helpers
-data_keys.py        encryption of what users store
-secret_values.py    the values of the secrets that users create
+identity_keeper.py      writes this node's identity file; renewal.py: renews its certificate
+gossip_keys.py          manages the gossip encryption keys
+token_keys.py           the keys that sign API tokens
+password_reset.py       resets a forgotten admin password
+member_key_rotation.py  rotates the member key, the master encryption key that all nodes share
+ca_rotation.py          rotates the cluster's CA
+mount_passwords.py      encrypts volume passwords that older versions stored in plain text
+sealing.py              encrypts ("seals") values in the replicated state with the member key
+registry_logins.py      image registry credentials, from secrets and credential helpers
+data_keys.py            encrypts user data with data keys
+secret_values.py        encrypts and decrypts the values of users' secrets
 """

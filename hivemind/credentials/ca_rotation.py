@@ -1,7 +1,7 @@
-"""Replaces the cluster's CA while it runs, in the three steps of `CaRotation`.
+"""Rotate the cluster's CA without downtime, in the three steps of `CaRotation`.
 
-The rotating node proposes a step only when all nodes have taken the one before. So any two nodes accept each other at
-any time, also if the rotation is interrupted. The next request goes on where it has stopped.
+The coordinating node proposes a step only after every node has applied the previous step. Any two nodes therefore trust
+each other at all times, even if the rotation is interrupted. The next rotation request resumes where it stopped.
 """
 
 from __future__ import annotations
@@ -33,12 +33,18 @@ log = structlog.get_logger()
 
 SERVICE = "ca.follow"
 KEPT_LINKS = 3
-"""Clients that have missed more rotations than this must be given the new CA."""
+"""The number of cross-signed links to earlier CAs that are kept.
+
+A client that has missed more rotations than this must be given the new CA by hand.
+"""
 _TIMEOUT_S = 10.0
 
 
 def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float) -> StepCaRotation:
-    """Return the next step; after a finished rotation, the first of a new one. Raises CertificateInvalid."""
+    """Return the command for the next rotation step, starting a new rotation if the last one is finished.
+
+    Raises CertificateInvalid.
+    """
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *keys.all)
     lasting = derive_lasting_key(ca.key_pem.encode())
     rotation = cluster.ca_rotation or CaRotation(step=0, lasting_key_sealed=keys.seal(lasting))
@@ -53,7 +59,8 @@ def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float
         rotation = replace(rotation, next=coming)
     elif rotation.next is not None:
         link = CaLink(earlier_pem=certificate_pem, cross_pem=rotation.next.cross_pem)
-        # Sealed anew, because nodes use the member key that opens the CA's key, and that may have been replaced.
+        # Re-encrypt with the current member key. Nodes use whichever member key decrypts the CA's key, and the member
+        # key may have been rotated since.
         certificate_pem, key_sealed = rotation.next.certificate_pem, keys.seal(keys.unseal(rotation.next.key_sealed))
         rotation = replace(rotation, next=None, links=(link, *rotation.links)[:KEPT_LINKS])
     return StepCaRotation(
@@ -66,13 +73,15 @@ def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float
 
 
 class CaRotator:
-    """Registered as `SERVICE`. `run` keeps this node's identity in step with its replica.
+    """Coordinates CA rotations, and applies their steps to this node's identity.
+
+    It serves the peer service `SERVICE`. `run` keeps this node's identity in sync with the replicated state.
 
     Args:
-        now_s: Unix time.
+        now_s: returns the Unix time.
 
     Attributes:
-        renew_api: returns when the API's port has a certificate of the replica's CA.
+        renew_api: waits until the API port serves a certificate from the current CA.
     """
 
     def __init__(
@@ -95,10 +104,10 @@ class CaRotator:
         channel.serve(SERVICE, self._serve)
 
     async def rotate(self) -> str:
-        """Return the fingerprint of the new CA when all nodes refuse the earlier one.
+        """Rotate the CA, and return the new CA's fingerprint once all nodes reject the old CA.
 
         Raises:
-            KeyRoundRefused: a node does not answer, or is too old. The cluster goes on as it is.
+            KeyRoundRefused: a node is unreachable or too old. The cluster keeps working in its current state.
             ConsensusError: there is no leader.
         """
         state, needed = self._fsm.state, COMMANDS_SINCE[StepCaRotation]
@@ -116,7 +125,10 @@ class CaRotator:
                 return fingerprint(load_certificate(command.certificate_pem.decode()))
 
     async def _ask_all(self) -> list[str]:
-        """Return all nodes when they have taken the step of this replica. Raises KeyRoundRefused."""
+        """Wait until every node has applied the current rotation step, and return their IDs.
+
+        Raises KeyRoundRefused.
+        """
         nodes, index = sorted(self._fsm.state.nodes), self._fsm.index
         failed: dict[str, str] = {}
 
@@ -150,7 +162,7 @@ class CaRotator:
         return {}
 
     async def run(self) -> None:
-        """Until cancelled. Raises CertificateInvalid and OSError."""
+        """Apply rotation steps to this node's identity until cancelled. Raises CertificateInvalid or OSError."""
         while True:
             cluster = self._fsm.state.cluster
             await self._follow()

@@ -1,6 +1,6 @@
-"""Seals what users store, such as the values of secrets, with the data keys in the replicated state.
+"""Encrypt ("seal") user data, such as secret values, with the data keys in the replicated state.
 
-`consensus/model/secret.py` explains the keys.
+Data keys are themselves encrypted with the member key, which all nodes share. See `consensus/model/secret.py`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ _ID_BYTES = 8
 
 
 class DataKeys:
-    """Provides the keys that seal the values of secrets.
+    """Encrypts and decrypts values with the cluster's data keys.
 
     Args:
-        state: returns this node's newest state.
-        now_s: Unix time.
+        state: returns this node's latest state.
+        now_s: returns the Unix time.
     """
 
     def __init__(self, state: Callable[[], State], member_keys: MemberKeys, now_s: Callable[[], float]) -> None:
@@ -32,19 +32,22 @@ class DataKeys:
         self._now_s = now_s
 
     def seal(self, value: bytes, bound_to: bytes) -> SealedValue:
-        """`value`, which only opens together with the same `bound_to`."""
+        """Encrypt `value`. `bound_to` is the associated data, which must match for decryption."""
         data_key, key = self._current_key()
         return SealedValue(sealed=bytes(Aead(key).encrypt(value, bound_to)), data_key=data_key)
 
     def open(self, state: State, sealed: bytes, data_key: str, bound_to: bytes) -> bytes:
-        """Raises CryptoError if this node does not have the key `data_key`, or if the value is another one's."""
+        """Decrypt a value.
+
+        Raises CryptoError if this node lacks the key `data_key`, or if `bound_to` does not match.
+        """
         found = state.data_keys.get(data_key)
         if found is None:
             raise CryptoError("there is no such key")
         return Aead(self._keys.unseal(found.key_sealed)).decrypt(sealed, bound_to)
 
     def has(self, state: State, data_key: str) -> bool:
-        """Whether this node can open what the key seals."""
+        """Return whether this node can decrypt values that were encrypted with `data_key`."""
         found = state.data_keys.get(data_key)
         try:
             return found is not None and bool(self._keys.unseal(found.key_sealed))
@@ -52,8 +55,11 @@ class DataKeys:
             return False
 
     def _current_key(self) -> tuple[DataKey, bytes]:
-        """The newest data key that this node can open. After the restoration of a backup without its member key, the
-        data keys in the state cannot be opened, and a new one begins."""
+        """Return the newest data key that this node can decrypt, and its key bytes.
+
+        If there is none, create a new key. That happens, for example, after a backup is restored without its member
+        key.
+        """
         keys = self._state().data_keys.values()
         for data_key in sorted(keys, key=lambda one: (one.created_at_s, one.id), reverse=True):
             try:

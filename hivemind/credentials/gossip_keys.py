@@ -1,4 +1,7 @@
-"""Changes the gossip keys of all members, for a user (`membership.key_distribution` does the rounds)."""
+"""List, install, remove and rotate the gossip encryption keys of all members, on a user's request.
+
+`membership.key_distribution` sends each change to the members.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,10 @@ ROUND_TIMEOUT_S = 5.0
 
 
 class GossipKeys:
-    """Implements deps.GossipKeys.
+    """The implementation of `deps.GossipKeys`, through which the API manages gossip keys.
 
-    `removed` returns the nodes that the cluster has removed. Gossip may still hold them alive, but they get no keys.
+    `removed` returns the nodes that were removed from the cluster. They get no keys, even if gossip still considers
+    them alive.
     """
 
     def __init__(self, membership: Membership, removed: Callable[[], Collection[str]] = tuple) -> None:
@@ -46,7 +50,7 @@ class GossipKeys:
         await self._make_room()
         new = secrets.token_bytes(KEY_BYTES)
         old = self._membership.keyring.keys
-        # A client that leaves must not leave a key behind that was meant to go. Each round has a time limit.
+        # Finish even if the client disconnects, so that no old key is left installed. Each round has its own timeout.
         with trio.CancelScope(shield=True):
             await self.install(new)
             await self._round(KeyOperation.USE, new)
@@ -55,7 +59,9 @@ class GossipKeys:
         return fingerprint(new)
 
     async def _make_room(self) -> None:
-        """Check that all members answer, and remove an unused key from a full keyring. Raises KeyRoundIncomplete.
+        """Check that all members respond, and if the keyring is full, remove an unused key.
+
+        Raises KeyRoundIncomplete.
 
         A rotation that fails halfway leaves its key installed, so repeated failures would block all rotations.
         """

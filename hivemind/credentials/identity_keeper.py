@@ -1,4 +1,4 @@
-"""The only writer of this node's identity file, which changes when the certificate or the gossip keys do."""
+"""The only writer of this node's identity file, which holds its certificate and keys."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from membership import Keyring
 
 
 class IdentityKeeper:
-    """`identity` is the newest one, as it is on disk."""
+    """Serialises updates to this node's identity file. `identity` is the latest version written to disk."""
 
     def __init__(self, identity: Identity, data_dir: Path) -> None:
         self.identity = identity
@@ -21,7 +21,10 @@ class IdentityKeeper:
         self._writing = trio.Lock()
 
     async def change(self, **fields: Any) -> Identity:
-        """Returns when the changed identity is on disk. Raises IdentityBroken, OSError; then nothing has changed."""
+        """Update the given fields, write the identity to disk, and return it.
+
+        Raises IdentityBroken or OSError, in which case nothing has changed.
+        """
         async with self._writing:
             changed = msgspec.structs.replace(self.identity, **fields)
             await trio.to_thread.run_sync(changed.save, self._data_dir)
@@ -29,5 +32,5 @@ class IdentityKeeper:
             return changed
 
     async def save_keyring(self, keyring: Keyring) -> None:
-        """Raises as `change`."""
+        """Save the gossip keyring in the identity file. Raises the same errors as `change`."""
         await self.change(keyring=keyring.serialise())

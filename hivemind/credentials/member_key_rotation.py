@@ -1,8 +1,9 @@
-"""Replaces the member key of all nodes while the cluster runs.
+"""Rotate the member key, the master encryption key that all nodes share, without downtime.
 
-The rotating node gives the new key to all nodes, and then proposes everything that the old one seals, sealed with the
-new one. Each node uses the key that opens the CA's key in its replica. A node that was away fetches it from another
-member. Old keys stay on the nodes: they open older backups, and values that were sealed during the rotation.
+The coordinating node first sends the new key to all nodes. It then proposes one command that re-encrypts everything
+that the old key protects. Each node switches to whichever key decrypts the CA's key in its copy of the state. A node
+that was unreachable fetches the new key from another member. Nodes keep old keys, to decrypt older backups and values
+that were encrypted during the rotation.
 """
 
 from __future__ import annotations
@@ -46,10 +47,13 @@ class _Keys(Struct, frozen=True):
 
 
 class MemberKeyRotation:
-    """Registered as `ADD_SERVICE` and `FETCH_SERVICE`. `run` keeps this node's keys in step with its replica.
+    """Coordinates member key rotations, and keeps this node's member keys up to date.
+
+    It serves the peer services `ADD_SERVICE` and `FETCH_SERVICE`. `run` keeps this node's keys in sync with the
+    replicated state.
 
     Args:
-        now_s: Unix time.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -71,17 +75,17 @@ class MemberKeyRotation:
         channel.serve(FETCH_SERVICE, self._serve_fetch)
 
     async def rotate(self) -> str:
-        """Returns the fingerprint of the new key, which this node uses from then on.
+        """Rotate the member key, and return the new key's fingerprint. This node uses the new key from then on.
 
         Raises:
-            KeyRoundRefused: a node did not take the key, or is too old. The old key stays in use.
+            KeyRoundRefused: a node did not accept the key, or is too old. The old key stays in use.
             ConsensusError: there is no leader.
         """
         state, needed = self._fsm.state, COMMANDS_SINCE[RotateMemberKey]
         if state.feature_level < needed:
             raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
         key = secrets.token_bytes(SecretBox.KEY_SIZE)
-        # Each key that is never used would push an older one out, so first see whether all nodes answer.
+        # First check that all nodes respond, because the key of a failed attempt would evict an older key.
         await self._ask_all(FETCH_SERVICE, {})
         await self._ask_all(ADD_SERVICE, {"keys": [key]})
         state, old = self._fsm.state, self._keeper.identity.member_keys
@@ -90,18 +94,22 @@ class MemberKeyRotation:
             try:
                 successors[value] = seal(unseal(value, *old), key)
             except CryptoError:
-                # A backup was restored without the keys of its cluster.
+                # The value comes from a backup that was restored without its cluster's keys.
                 continue
         data_key = new_data_key(secrets.token_bytes(Aead.KEY_SIZE), MemberKeys(lambda: [key]), self._now_s())
         outcome = (await self._proposer.propose(RotateMemberKey(successors, data_key))).outcome
         if isinstance(outcome, Refusal):
             raise KeyRoundRefused(outcome.message)
-        # Without waiting for `run`: the caller may seal new secrets next, which the old key must not open.
+        # Switch now instead of waiting for `run`: the caller may encrypt new secrets next, and the old key must not be
+        # able to decrypt them.
         await self.in_step()
         return fingerprint(key)
 
     async def _ask_all(self, service: str, body: Any) -> None:
-        """Raises KeyRoundRefused unless all nodes answer. Lost nodes fetch the key when they return."""
+        """Call `service` on all nodes, and raise KeyRoundRefused if any call fails.
+
+        Nodes that are lost or have left are skipped. They fetch the key when they return.
+        """
         away = (NodeStatus.LOST, NodeStatus.LEFT)
         failed: dict[str, str] = {}
 
@@ -139,7 +147,7 @@ class MemberKeyRotation:
                 await self._keeper.change(other_member_keys=kept)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Keep this node's member key in sync with the replicated state, until cancelled."""
         self._fsm.on_write(self._note_written)
         try:
             while True:
@@ -157,7 +165,10 @@ class MemberKeyRotation:
             self._written.set()
 
     async def in_step(self) -> bool:
-        """Use the key that the replica needs. False if no member that answers has it."""
+        """Switch to the member key that the replicated state needs, fetching it from peers if necessary.
+
+        Returns False if no reachable member has it.
+        """
         cluster = self._fsm.state.cluster
         if cluster is None or await self._use(cluster.ca_key_sealed):
             return True
@@ -174,7 +185,7 @@ class MemberKeyRotation:
         return False
 
     async def _use(self, value: bytes) -> bool:
-        """Use the key that opens `value`. False if this node does not have it."""
+        """Make the key that decrypts `value` the active key. Return False if this node does not have it."""
         async with self._changing:
             keys = self._keeper.identity.member_keys
             for key in keys:

@@ -1,4 +1,4 @@
-"""Encrypts the passwords that versions before feature level 4 have stored in the mount options of volumes."""
+"""Encrypt the plain-text passwords that versions before feature level 4 stored in volume mount options."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ CHECK_S = 10.0
 
 
 class MountPasswordSealer:
-    """Works while `leads` says that this node leads. `seal` encrypts with the member key.
+    """A background task on the leader that encrypts the remaining plain-text mount passwords.
 
-    It keeps looking, because the cluster reaches the level only after its last node was upgraded.
+    `leads` returns whether this node is the leader, and `seal` encrypts with the member key. The task keeps polling,
+    because the cluster reaches the required feature level only after its last node is upgraded.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""A new password for an admin who has lost the old one or the second factor. It needs to read a member's data-dir.
+"""Reset the password of an admin who has lost their password or their two-factor device.
 
-The command line connects to the daemon of that data-dir with the member's own identity, and the daemon proposes the
-change to the cluster.
+This requires read access to a member's data directory. The CLI uses that member's identity to connect to its daemon,
+which proposes the change to the cluster.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class _Request(Struct, frozen=True):
 
 
 class PasswordReset:
-    """Registered as `SERVICE`.
+    """The daemon's handler for the password reset peer service, `SERVICE`.
 
-    `catch_up`: returns when this replica has all that the leader had; raises Unavailable.
+    `catch_up` waits until this node's state has caught up with the leader's. It raises Unavailable.
     """
 
     def __init__(
@@ -56,7 +56,10 @@ class PasswordReset:
         self._catch_up = catch_up
 
     async def serve(self, peer: str, body: Any) -> dict[str, str]:
-        """Raises PeerRefusal: ``invalid``, ``not_found``, ``conflict`` or ``unavailable``."""
+        """Set the user's password and remove their two-factor authentication.
+
+        Raises PeerRefusal with the code ``invalid``, ``not_found``, ``conflict`` or ``unavailable``.
+        """
         try:
             asked = msgspec.convert(body, _Request)
         except msgspec.ValidationError as error:
@@ -84,12 +87,12 @@ class PasswordReset:
 
 
 async def reset(data_dir: Path, username: str) -> str:
-    """Gives the user a new password, and returns it. The user's tokens, API keys and second factor are removed.
+    """Give the user a new random password and return it. Their tokens, API keys and 2FA are removed.
 
     Raises:
-        PeerUnreachable: the daemon of `data_dir` does not answer.
+        PeerUnreachable: the daemon of `data_dir` does not respond.
         PeerRefusal: there is no such user, or no leader.
-        IdentityMissing, IdentityBroken: `data_dir` is not that of a member, or cannot be read.
+        IdentityMissing, IdentityBroken: `data_dir` does not belong to a member, or cannot be read.
     """
     password = secrets.token_urlsafe(_PASSWORD_BYTES)
     await call_own_daemon(data_dir, SERVICE, msgspec.to_builtins(_Request(username, password)))

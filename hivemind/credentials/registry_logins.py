@@ -1,6 +1,6 @@
-"""The logins to image registries: the secrets of type `registry`, and the credential helpers of this node.
+"""Look up image registry credentials, in secrets of type `registry` and in this node's credential helpers.
 
-A helper is a program `docker-credential-NAME`, as Docker uses them. Those of AWS, Google and Azure make tokens that
+A helper is a `docker-credential-NAME` program, as used by Docker. The AWS, Google and Azure helpers issue tokens that
 expire after minutes or hours.
 """
 
@@ -23,10 +23,10 @@ from runtime.engine.registry_login import RegistryLogin, best_place, place_of, u
 
 HELPER_TIMEOUT_S = 10.0
 _IDENTITY_TOKEN = "<token>"
-"""What helpers answer as the user name of an identity token."""
+"""The user name that a helper returns when the secret is an identity token."""
 
 _SERVERS = {"docker.io": "https://index.docker.io/v1/"}
-"""Where helpers know a registry by another name than its host."""
+"""The registries that helpers know by a name other than their host name."""
 
 
 class _Credentials(Struct, frozen=True, rename="pascal"):
@@ -37,16 +37,16 @@ class _Credentials(Struct, frozen=True, rename="pascal"):
 
 
 class ClusterLogins:
-    """Implements `runtime.engine.registry_login.RegistryLogins`.
+    """Finds the registry credentials for an image. Implements `runtime.engine.registry_login.RegistryLogins`.
 
-    A secret serves only the apps of its own namespace, as in Kubernetes: otherwise users of one namespace could run the
-    private images of another. A credential helper serves all apps, but a secret takes precedence. A preview
-    also has the logins of its stack, unless it is of a fork.
+    As in Kubernetes, a secret applies only to apps in its own namespace. Otherwise users could run another namespace's
+    private images. A credential helper applies to all apps, but a secret takes precedence. A pull request preview can
+    also use its stack's credentials, unless it comes from a fork.
 
     Args:
-        state: returns this node's newest state.
-        open_value: returns the value of a version of a secret. Raises SecretUnavailable.
-        helpers: place (``ghcr.io`` or ``ghcr.io/team``) → the name of its helper.
+        state: returns this node's latest state.
+        open_value: decrypts a version of a secret. Raises SecretUnavailable.
+        helpers: maps a registry prefix (``ghcr.io`` or ``ghcr.io/team``) to the name of its helper.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class ClusterLogins:
         state = self._state()
         for home in filter(None, (namespace, find_login_namespace(state, namespace))):
             logins = map(state.secrets.__getitem__, state.find(lookups.REGISTRY_LOGINS, home))
-            # Of several logins for one place, the newest counts.
+            # If several secrets cover the same registry prefix, the newest wins.
             secrets = {
                 place_of(secret.host): secret
                 for secret in sorted(logins, key=lambda secret: secret.updated_at_s)
@@ -85,7 +85,7 @@ class ClusterLogins:
 
 
 async def _ask_helper(place: str, name: str) -> RegistryLogin:
-    """Raises LoginUnavailable."""
+    """Get the credentials for the registry prefix `place` from the helper `name`. Raises LoginUnavailable."""
     program = f"docker-credential-{name}"
     try:
         with trio.fail_after(HELPER_TIMEOUT_S):

@@ -1,6 +1,8 @@
-"""Renews this node's certificate after two thirds of its lifetime, or if a clock that was ahead has signed it.
+"""Renew this node's certificate when it is due.
 
-Every member can open the CA's key, so each signs its own certificate.
+It is due after two thirds of its lifetime, or if it was signed with a clock that was ahead.
+
+Every member can decrypt the CA's key, so each node signs its own certificate.
 """
 
 from __future__ import annotations
@@ -27,9 +29,9 @@ RETRY_S = 3600.0
 
 
 def sign_again(identity: Identity, cluster: Cluster, now_s: float) -> str:
-    """Return a new certificate for the node, in PEM. Raises CertificateInvalid."""
+    """Sign a new certificate for the node, and return it in PEM. Raises CertificateInvalid."""
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
-    # If it is the clock that is behind, the new certificate must still be valid when the clock is right again.
+    # Never shorten the validity. If the current clock is behind, the certificate must stay valid once it is corrected.
     end_s = max(now_s + CERTIFICATE_LIFETIME_S, identity.certificate.not_valid_after_utc.timestamp())
     request = make_csr(identity.key_pem, identity.node_id)
     return ca.sign(request, identity.node_id, now_s=now_s, lifetime_s=end_s - now_s, any_clock=True)
@@ -39,8 +41,9 @@ class Renewal:
     """Renews this node's certificate before it expires.
 
     Args:
-        now_s: Unix time.
-        is_reliable: whether that time is safe to sign by. A clock that is ahead would extend the lifetime.
+        now_s: returns the Unix time.
+        is_reliable: returns whether the clock can be trusted for signing. A clock that is ahead would extend the
+            lifetime.
     """
 
     def __init__(
@@ -59,7 +62,10 @@ class Renewal:
         self._now_s = now_s
 
     async def run(self) -> None:
-        """Until cancelled. A failed renewal is tried again later, and a third of the lifetime is left."""
+        """Renew the certificate when it is due, until cancelled.
+
+        A failed renewal is retried later, which is safe because a third of the lifetime remains.
+        """
         while True:
             cluster, identity, now_s = self._fsm.state.cluster, self._keeper.identity, self._now_s()
             # A joining node has only its machine's clock, which may already be corrected while cluster time is not.
@@ -77,6 +83,6 @@ class Renewal:
             await trio.sleep(CHECK_S)
 
     async def renew(self, cluster: Cluster) -> None:
-        """Signs, stores and uses a new certificate. Raises CertificateInvalid, OSError."""
+        """Sign, store and start using a new certificate. Raises CertificateInvalid or OSError."""
         certificate_pem = sign_again(self._keeper.identity, cluster, self._now_s())
         self._channel.use(await self._keeper.change(certificate_pem=certificate_pem))

@@ -1,4 +1,4 @@
-"""Encryption with the keys that every member of the cluster holds, for secrets in the replicated state."""
+"""Encrypt ("seal") and decrypt secrets in the replicated state with the member keys, which all nodes share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ def seal(plain: bytes, member_key: bytes) -> bytes:
 
 
 def unseal(sealed: bytes, *member_keys: bytes) -> bytes:
-    """Raises nacl.exceptions.CryptoError where `sealed` was made with another key, or changed."""
+    """Decrypt `sealed` with the first of `member_keys` that fits.
+
+    Raises nacl.exceptions.CryptoError if it was encrypted with another key, or was modified.
+    """
     for key in member_keys:
         try:
             return SecretBox(key).decrypt(sealed)
@@ -24,12 +27,15 @@ def unseal(sealed: bytes, *member_keys: bytes) -> bytes:
 
 
 def fingerprint(member_key: bytes) -> str:
-    """The public name of a member key."""
+    """Return a short, non-secret identifier for a member key."""
     return hashlib.blake2b(member_key, digest_size=8, person=b"hivemind-member").hexdigest()
 
 
 class MemberKeys:
-    """The member keys of this node, which can change while it runs. `keys` returns them, the one in use first."""
+    """Encrypts and decrypts with this node's member keys, which may be rotated at run time.
+
+    `keys` returns the current keys, with the active key first.
+    """
 
     def __init__(self, keys: Callable[[], Sequence[bytes]]) -> None:
         self._keys = keys
@@ -42,5 +48,5 @@ class MemberKeys:
         return seal(plain, self._keys()[0])
 
     def unseal(self, sealed: bytes) -> bytes:
-        """Raises CryptoError as `unseal` does."""
+        """Decrypt `sealed` with any of the member keys. Raises CryptoError if none fits."""
         return unseal(sealed, *self._keys())

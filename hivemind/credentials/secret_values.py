@@ -1,4 +1,4 @@
-"""Seals and opens the values of secrets."""
+"""Encrypt and decrypt the values of users' secrets."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ class SecretValues:
         self._keys = keys
 
     def seal(self, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
-        """`value` as version `version` of the secret `name`, which has no namespace in it."""
+        """Encrypt `value` as one version of a secret. `name` must not include the namespace."""
         return self._keys.seal(value, _bound_to(namespace, name, version))
 
     def open(self, state: State, name: str, version: int) -> bytes:
-        """The value of a version of the secret with the key `name` in `state.secrets`.
+        """Decrypt one version of a secret. `name` is its key in `state.secrets`.
 
         Raises:
             SecretUnavailable: there is no such secret or version, or its key is missing on this node.

@@ -1,6 +1,6 @@
-"""The keys that sign and verify the API's tokens. They are sealed in the replicated state.
+"""The keys that sign and verify API tokens. They are stored encrypted in the replicated state.
 
-The leader replaces an old key. Tokens that the old key has signed stay valid until they expire.
+The leader rotates the key when it gets old. Tokens signed with the previous key stay valid until they expire.
 """
 
 from __future__ import annotations
@@ -29,7 +29,11 @@ CHECK_S = 600.0
 
 
 class TokenKeys:
-    """The unsealed keys. `cluster`, and therefore the methods, raise Unavailable until this node knows its cluster."""
+    """Provides the decrypted token keys.
+
+    The `cluster` callback, and therefore every method, raises Unavailable until this node has loaded its cluster's
+    state.
+    """
 
     def __init__(self, cluster: Callable[[], Cluster], member_keys: MemberKeys) -> None:
         self._cluster = cluster
@@ -40,7 +44,7 @@ class TokenKeys:
         return self._unseal(self._cluster().token_key_sealed)
 
     def previous(self) -> bytes | None:
-        """The key before the current one, while tokens that it has signed may be valid."""
+        """Return the previous key while tokens signed with it may still be valid, or else None."""
         cluster = self._cluster()
         sealed = cluster.previous_token_key_sealed
         if sealed is None or cluster.previous_token_key_until_s <= clock.now_s():
@@ -48,7 +52,7 @@ class TokenKeys:
         return self._unseal(sealed)
 
     def of_fingerprints(self) -> bytes:
-        """A secret that never changes, made from the first CA's key."""
+        """Return the secret key for fingerprints. It is derived from the first CA's key, and never changes."""
         cluster = self._cluster()
         if cluster.ca_rotation is not None:
             return self._unseal(cluster.ca_rotation.lasting_key_sealed)
@@ -71,12 +75,15 @@ def derive_lasting_key(ca_key_pem: bytes) -> bytes:
 
 
 def is_due(cluster: Cluster, now_s: float, lifetime_s: float) -> bool:
-    """Whether the current key has reached `lifetime_s`."""
+    """Return whether the current token key is at least `lifetime_s` old, and so due for rotation."""
     return now_s - (cluster.token_key_since_s or cluster.created_at_s) >= lifetime_s
 
 
 class TokenKeyRotation:
-    """Replaces the key by age while `leads` says that this node leads. If two nodes try, the second is refused."""
+    """A background task that rotates the token key when it gets old, while `leads` returns True.
+
+    If two nodes rotate it at the same time, the second proposal is rejected.
+    """
 
     def __init__(
         self,
@@ -96,7 +103,7 @@ class TokenKeyRotation:
         self._now_s = now_s
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run until cancelled."""
         while True:
             cluster = self._fsm.state.cluster
             if cluster is not None and self._leads() and is_due(cluster, self._now_s(), self._lifetime_s):

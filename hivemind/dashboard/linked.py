@@ -1,7 +1,7 @@
-"""The modules of the dashboard as one module, so that the first visit is not a request for each of 90 files.
+"""Bundle the dashboard's JavaScript modules into one, so that a first visit does not need 90 requests.
 
-Understood is what these modules use: `import { a, b as c } from "./x.js";` and `export` before a declaration, both at
-the start of a line. Libraries are imported as they are.
+Only the syntax that the dashboard uses is supported: `import { a, b as c } from "./x.js";`, and `export` before a
+declaration, both at the start of a line. Vendored libraries stay separate imports.
 """
 
 from __future__ import annotations
@@ -18,15 +18,16 @@ _LIBRARIES = "/vendor/"
 
 
 def linked(scripts: Mapping[str, str], entry: str) -> str:
-    """One module, to be served at the path of `entry`, that does what `entry` and all that it imports do.
+    """Bundle `entry` and everything that it imports into one module, to be served at the path of `entry`.
 
-    Each module becomes a function that returns its exports. They run in the order of imports, as browsers run modules.
+    Each module becomes a function that returns its exports. The functions run in import order, as modules do in a
+    browser.
 
     Args:
-        scripts: the texts of the modules by their paths.
+        scripts: maps module paths to their source code.
 
     Raises:
-        ValueError: modules import each other in a circle.
+        ValueError: there is a circular import.
     """
     names: dict[str, str] = {}
     libraries: list[str] = []
@@ -55,7 +56,10 @@ def _relative(path: str, to: str) -> str:
 
 
 def _function(path: str, text: str, name_of: Callable[[str], str]) -> str:
-    """A call that runs the module and returns its exports. `name_of`: returns the constant with those of another."""
+    """Wrap a module in an immediately invoked function that returns its exports.
+
+    `name_of` returns the name of the constant that holds another module's exports.
+    """
 
     def constants(found: re.Match[str]) -> str:
         module = name_of(posixpath.normpath(posixpath.join(posixpath.dirname(path), found["path"])))

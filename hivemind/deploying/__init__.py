@@ -1,35 +1,35 @@
-"""The library that deploys a project: builds its images, copies its folders, and submits it to the cluster.
+"""The client-side library that deploys a project: builds its images, uploads its folders, and submits it.
 
-The command line uses it for `stack deploy`, `apply` and `helm`, and a node for a push. It reports progress as typed
-events and raises its own errors. It never prints or exits: `hivemind.watching` renders the events.
+The CLI uses it for `stack deploy`, `apply` and `helm`, and nodes use it to deploy on a Git push. It reports progress as
+typed events and raises its own errors. It never prints or exits: `hivemind.watching` renders the events.
 
-adoption.py         the plan for adopting a compose project
-build_context.py    the files that a build needs, as a tar archive and as a fingerprint
-build_keys.py       the keys of `build` as options and credentials of a build
+adoption.py         prepares the takeover of a project that is running under docker compose
+build_context.py    packs a build context as a tar archive, and fingerprints it
+build_keys.py       translates the keys under `build` to build options and credentials
 builds.py           builds the images of a compose project's services before the stack is deployed
 charts.py           reads a Helm chart and its values, and installs or upgrades a release
-clones.py           build contexts that are git repositories
-compose_files.py    which compose files a command means, and the stack that they describe
-conflict_choices.py  how the user resolves conflicts between folders and their volumes
-connection.py       what a deploy needs of its connection to the cluster
-errors.py           the errors of this package
-events.py           the progress that a deploy reports
-folder_archives.py  describes these folders, and sends them
-folders.py          fills the volumes that stand for the project's folders, and copies later edits to them
-generated_project.py  gives a folder without a compose file a generated one
+clones.py           clones build contexts that are Git repositories
+compose_files.py    finds a command's compose files, and the name of their stack
+conflict_choices.py  the user's choices for conflicts between local folders and their volumes
+connection.py       the cluster connection interface that a deploy uses
+errors.py           the exceptions of this package
+events.py           the progress events that a deploy reports
+folder_archives.py  indexes the project's mounted folders, and uploads them
+folders.py          fills the volumes that replace the project's mounted folders, and syncs later edits
+generated_project.py  generates a compose file for a folder that has none
 image_build.py      builds one image on a node
-input_files.py      reads paths, standard input and URLs
+input_files.py      reads input from paths, standard input and URLs
 manifests.py        reads Kubernetes manifests
-older_nodes.py      deploys to nodes that refuse newer fields
+older_nodes.py      fallbacks for older nodes that reject newer request fields
 one_off.py          prepares a one-off container of a service from the project's files
-project.py          prepares and submits a compose project, or plans that
-project_files.py    reads a compose project with the local files that it mounts
-services.py         which services of a compose project are deployed, and with how many replicas
-stack_deploy.py     a stack deploy as the API reports it
-stack_inputs.py     the variables and base images that a client fetches before it reads the files
+project.py          prepares and submits a compose project, or does a dry run
+project_files.py    reads a compose project and the local files that it mounts
+services.py         selects the services to deploy, and their replica counts
+stack_deploy.py     the status of a stack deploy, as the API reports it
+stack_inputs.py     fetches the stack's variables and base images before the files are read
 submission.py       submits a deploy in one request
 watch.py            watches a deploy until it ends
 decrypted_variables.py  lists the variables of a compose project that came from encrypted files
-sops_documents.py   rewrites the JSON and YAML documents of SOPS with their decrypted values
-sops.py             decrypts the files that SOPS has encrypted
+sops_documents.py   rewrites SOPS JSON and YAML documents with their decrypted values
+sops.py             decrypts files that were encrypted with SOPS
 """

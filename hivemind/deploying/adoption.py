@@ -1,4 +1,7 @@
-"""The client's part in adopting a compose project: it prepares the files, and shows the plan."""
+"""The client side of adoption, in which a stack takes over a project that is running under docker compose.
+
+This module prepares the project for the request, and shows the adoption plan.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +32,10 @@ def prepare_adoption(
     build: bool | None,
     allow_disconnect: bool,
 ) -> Project:
-    """Return `project` with its shared paths, and with the running images in place of builds. Raises ClientError.
+    """Return `project` with an adoption request, its shared host paths, and running images in place of builds.
 
-    This is a `check` for `read_project`. The last arguments are the flags of ``stack deploy``.
+    Pass this function as the `check` of `read_project`. The last arguments are the flags of ``stack deploy``. Raises
+    ClientError.
     """
     from api.formats.compose.loader.built_images import name_image
     from consensus.model.cluster_image import tagged
@@ -69,7 +73,7 @@ def prepare_adoption(
 
 
 def add_folders(project: Project) -> Project:
-    """Return `project` with its folders in the request, so that the node can match them by their paths."""
+    """Add the project's mounted folders to its adoption request, so that the node can match them by path."""
     if project.adoption is None:
         return project
     top = Path(project.adoption["directory"])
@@ -78,7 +82,7 @@ def add_folders(project: Project) -> Project:
 
 
 def report_plan(response: Mapping[str, Any], report: Report) -> None:
-    """Report the adoption in the response to a dry run, if it has one."""
+    """Report the adoption plan from a dry-run response, if it contains one."""
     if (plan := response.get("adoption")) is None:
         return
     lines = [f"adopting compose project {plan.get('project') or response['name']} on node {plan['node_id']}:"]
@@ -90,7 +94,7 @@ def report_plan(response: Mapping[str, Any], report: Report) -> None:
 
 
 def omit_adopted_folders(project: Project, response: Mapping[str, Any]) -> Project:
-    """Return `project` without the folders that the node copies or uses in place, according to a dry run."""
+    """Return `project` without the folders that a dry run says the node copies itself or uses in place."""
     plan = response.get("adoption") or {}
     copied = {*(each["volume"] for each in plan.get("copies", ())), *plan.get("in_place", ())}
     return replace(project, folders={name: each for name, each in project.folders.items() if name not in copied})

@@ -1,4 +1,4 @@
-"""The files that a build needs, as a tar archive and as a fingerprint."""
+"""Pack a Docker build context as a tar archive, and compute its fingerprint."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ PIECE_BYTES = 256 * 1024
 
 
 class Context(Struct, frozen=True, kw_only=True):
-    """The context of a build.
+    """A Docker build context: a directory, its Dockerfile and its ignore rules.
 
     Attributes:
         folder: the directory whose files are sent.
         dockerfile: the name of the Dockerfile in the archive.
-        added: the Dockerfile's contents, if it is not among the files of the context.
-        ignored: what stays out.
+        added: the Dockerfile's contents, if it must be added to the archive because it is not among the files.
+        ignored: the .dockerignore rules.
     """
 
     folder: Path
@@ -51,13 +51,14 @@ class Context(Struct, frozen=True, kw_only=True):
         return data.decode("utf-8-sig", errors="surrogateescape")
 
     def list_files(self) -> Iterator[tuple[str, Path]]:
-        """Yield the files and directories to send, by their names in the archive. Raises OSError.
+        """Yield the archive name and the local path of each file and directory to send. Raises OSError.
 
-        Docker reads only what the Dockerfile uses, so other paths may be unreadable, such as a database's directory.
+        Unreadable paths, such as a database's directory, are skipped if the Dockerfile does not use them, because
+        Docker reads only what is used.
         """
         sources = list_context_sources(self.read_dockerfile())
         withheld: set[str] = set()
-        """Ignored directories, which are sent once something in them is."""
+        """Ignored directories, which are sent only if a file inside them is."""
 
         def refuse(error: OSError) -> None:
             name = make_relative(Path(error.filename), self.folder)
@@ -83,18 +84,18 @@ class Context(Struct, frozen=True, kw_only=True):
                 yield name, path
 
     def fingerprint(self) -> str:
-        """Return a digest that changes with the contents, names and permissions of the files, but not with their
-        times. Raises OSError."""
+        """Return a digest of the files' contents, names and permissions. Timestamps are ignored. Raises OSError."""
         total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
         for (name, _), (mode, content) in read_entries(self.list_files(), lambda file: _digest_file(file[1])):
             total.update(f"\0{name}\0{mode:o}\0".encode(errors="surrogateescape") + content)
         return total.hexdigest()
 
     def write(self, write: Callable[[bytes], None]) -> None:
-        """Pass the archive to `write` in pieces. Raises OSError, and the errors of `write`."""
+        """Pass the tar archive to `write` in chunks. Raises OSError, and any error from `write`."""
         sink = cast(Any, _Sink(write))
         with tarfile.open(fileobj=sink, mode="w|", bufsize=PIECE_BYTES, format=tarfile.PAX_FORMAT) as tar:
-            # Builders look at the first header to tell an archive from a Dockerfile, and know only the simplest kind.
+            # Start with a plain directory entry. Builders inspect the first header to distinguish an archive from a
+            # Dockerfile, and recognise only the simplest kind.
             top = tarfile.TarInfo("./")
             top.type, top.mode = tarfile.DIRTYPE, 0o755
             tar.addfile(top)
@@ -106,8 +107,8 @@ class Context(Struct, frozen=True, kw_only=True):
 
     @asynccontextmanager
     async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Open the archive, which is packed in a thread while it is read."""
-        # Imported here, so that other commands do not wait for it.
+        """Yield an iterator over the archive's chunks. A worker thread packs the archive while it is being read."""
+        # Imported lazily, to keep other commands fast.
         import trio
 
         send, receive = trio.open_memory_channel[bytes](4)
@@ -119,8 +120,8 @@ class Context(Struct, frozen=True, kw_only=True):
             try:
                 await trio.to_thread.run_sync(pack)
             except trio.BrokenResourceError:
-                return  # The server has answered already, and its answer says why.
-            # Only now: a truncated archive must not look like a whole one.
+                return  # The server has already responded, and its response gives the reason.
+            # Close only on success, so that a truncated archive cannot look complete.
             send.close()
 
         async with trio.open_nursery() as nursery:
@@ -130,7 +131,7 @@ class Context(Struct, frozen=True, kw_only=True):
 
 
 def _is_used(name: str, sources: Iterable[str]) -> bool:
-    """Whether one of a Dockerfile's `sources` may be the path `name`, or a path above or below it."""
+    """Return whether any of a Dockerfile's `sources` may match the path `name`, or a path above or below it."""
     for source in sources:
         for wanted, part in zip(posixpath.normpath(f"/{source}").strip("/").split("/"), name.split("/"), strict=False):
             if not wanted or "$" in wanted or "**" in wanted:
@@ -151,7 +152,7 @@ def _is_unreadable(path: Path) -> bool:
 
 
 def _digest_file(path: Path) -> tuple[int, bytes]:
-    """Return the mode of a file, and the digest of its content or the target of its link."""
+    """Return a file's mode, and either its content digest or, for a symlink, its target."""
     mode = path.lstat().st_mode
     if stat.S_ISREG(mode):
         try:
@@ -164,13 +165,16 @@ def _digest_file(path: Path) -> tuple[int, bytes]:
 
 
 def _add_file(tar: tarfile.TarFile, name: str, path: Path) -> None:
-    """Add a file, a link or a directory without its contents. After FileNotFoundError, nothing was added."""
+    """Add a file, symlink or directory entry, without recursing.
+
+    If FileNotFoundError is raised, nothing was added.
+    """
     # Open the file first: `gettarinfo` remembers it as the target of later hard links.
     with path.open("rb") if stat.S_ISREG(path.lstat().st_mode) else nullcontext() as file:
         entry = tar.gettarinfo(path, name, file)
         if entry is None:  # a socket
             return
-        # As Docker does: whoever builds, the files in the image belong to root.
+        # As with Docker, files in the image belong to root, regardless of who builds it.
         entry.uid = entry.gid = 0
         entry.mode, entry.linkname = translate_mode(entry.mode), entry.linkname.replace(os.sep, "/")
         entry.mtime = int(entry.mtime)
@@ -196,7 +200,10 @@ def find_dockerfile(folder: Path, dockerfile: str | None = None) -> Path:
 
 
 def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
-    """Return the context in `folder`. `dockerfile` is relative to it, as in compose files. Raises InvalidInput."""
+    """Return the build context in `folder`.
+
+    As in compose files, `dockerfile` is relative to it. Raises InvalidInput.
+    """
     if not folder.is_dir():
         raise InvalidInput(f"{folder}: expected the directory with the files of the image")
     if inline is not None:
@@ -206,7 +213,7 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
     if not path.is_file():
         raise InvalidInput(f"{path}: there is no such Dockerfile")
     ignored = _read_rules(path.with_name(f"{path.name}{IGNORE_FILE}"), folder / IGNORE_FILE)
-    # Without links, since the archive may lack their targets.
+    # Resolve symlinks, because their targets may not be in the archive.
     name, data = make_relative(path.resolve(), folder.resolve()), path.read_bytes()
     is_outside = name.startswith("../") or os.path.isabs(name)
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
@@ -220,7 +227,7 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
 
 
 def _read_rules(*paths: Path, more: str = "") -> IgnoreRules:
-    """Return the rules in the first of the files that exists. Raises InvalidInput."""
+    """Parse the first of the ignore files `paths` that exists. Raises InvalidInput."""
     for path in filter(Path.is_file, paths):
         try:
             return IgnoreRules(path.read_bytes(), separator=os.sep, more=more)

@@ -1,4 +1,4 @@
-"""Translates the keys of a service's `build` into the options and credentials of a build on a node."""
+"""Translate the keys under a compose service's `build` to the options and credentials of a build on a node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MAX_KEY_BYTES = 16 * 1024
 
 
 def check_keys(place: str, given: Mapping[str, Any], project: Project) -> None:
-    """Raise InvalidInput for what needs privileges or the user's machine, and for what docker compose refuses."""
+    """Raise InvalidInput for build keys that need privileges or the user's machine, or that Compose rejects."""
     if given.get("privileged"):
         raise InvalidInput(f"{place}.privileged: nodes run no privileged build steps; remove it, or {PREBUILD}")
     for entitlement in given.get("entitlements") or ():
@@ -41,7 +41,10 @@ def check_keys(place: str, given: Mapping[str, Any], project: Project) -> None:
 
 
 def list_ignored(place: str, given: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a warning for each key without effect. The specification lets builders ignore caches that they lack."""
+    """Yield a warning for each build key that has no effect.
+
+    The Compose specification allows builders to ignore unsupported cache types.
+    """
     if "dockerfile" in given and "dockerfile_inline" in given:
         yield f"{place}.dockerfile: ignored beside dockerfile_inline; docker compose refuses both together"
     for entry in given.get("cache_from") or ():
@@ -59,7 +62,10 @@ def list_ignored(place: str, given: Mapping[str, Any]) -> Iterator[str]:
 
 
 def parse_options(place: str, service: Mapping[str, Any], report: Report) -> dict[str, Any]:
-    """Return the fields of `runtime.engine.image_build.BuildOptions`. Raises InvalidInput."""
+    """Convert a service's `build` to the fields of `runtime.engine.image_build.BuildOptions`.
+
+    Raises InvalidInput.
+    """
     given = service["build"]
     platforms = _choose_platforms(place, given.get("platforms") or [], service.get("platform"))
     if len(platforms) > 1:
@@ -90,7 +96,7 @@ def parse_options(place: str, service: Mapping[str, Any], report: Report) -> dic
 
 
 def _choose_platforms(place: str, listed: list[str], own: str | None) -> list[str]:
-    """A service with a `platform` runs only that variant."""
+    """Return the platforms to build. If the service sets its own `platform`, only that one is needed."""
     if not own or len(listed) == 1:
         return listed
     if listed and parse_architecture(own) not in map(parse_architecture, listed):
@@ -110,7 +116,10 @@ def _find_cache_image(entry: str) -> str:
 
 
 def read_credentials(place: str, given: Mapping[str, Any], project: Project, report: Report) -> dict[str, Any]:
-    """Return the JSON of `runtime.engine.image_build.BuildCredentials`; empty without any. Raises InvalidInput."""
+    """Read a build's secrets and SSH keys, as JSON for `runtime.engine.image_build.BuildCredentials`.
+
+    The result is empty if there are none. Raises InvalidInput.
+    """
     secrets, keys = {}, dict[str, list[str]]()
     for secret in given.get("secrets") or ():
         name = secret["source"]

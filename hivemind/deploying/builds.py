@@ -1,4 +1,4 @@
-"""Builds the images of a compose project's services before the stack is deployed."""
+"""Build the images of a compose project's services before the stack is deployed."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ _NOT_BUILT = f"sha256:{'0' * 64}"
 
 
 class ServiceBuild(Struct, frozen=True, kw_only=True):
-    """An image to build for a service, with its further names.
+    """An image to build for a service, with its additional tags.
 
     Attributes:
-        source: a digest of the files of the contexts, or of their commit. Values of secrets do not count.
-        named: the folders of `additional_contexts` that the Dockerfile uses.
-        bases: the images that it is built from, with their tags.
-        advice: what the error of a failed build adds.
+        source: a digest of the build contexts' files, or of their Git commit. Secret values are not included.
+        named: the `additional_contexts` folders that the Dockerfile uses.
+        bases: its base images, with their tags.
+        advice: a hint to append to the error if the build fails.
     """
 
     service: str
@@ -63,8 +63,10 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
         return [tagged(name) for name in (self.image, *self.tags)]
 
     def fingerprint(self, digests: Mapping[str, str]) -> str:
-        """Return a digest that changes with the files, the options and the bases. `digests`: of the cluster's
-        images."""
+        """Return a digest of the build's files, options and base images.
+
+        `digests` maps the names of the cluster's images to their digests.
+        """
         held = [digests[base] for base in self.bases if base in digests]
         text = " ".join([self.source, json.dumps(self.options, sort_keys=True), *held])
         return hashlib.sha256(text.encode()).hexdigest()
@@ -77,14 +79,15 @@ def list_builds(
     services: Collection[str] | None = None,
     build_args: Mapping[str, str] = {},
 ) -> list[ServiceBuild]:
-    """Return the images to build for `services`, by default for all, each once and after those that it is built from.
+    """Return the builds for `services` (default: all), without duplicates and with base images first.
 
-    A build gets those of `build_args` that its Dockerfile declares without a default, so that they outdate no other
-    image. Clones of repositories last until `stack` ends. Raises DeployError for what cannot be honoured.
+    A build receives only those `build_args` that its Dockerfile declares without a default, so that an argument does
+    not trigger rebuilds of other images. Cloned repositories are deleted when the ExitStack `stack` closes. Raises
+    DeployError for unsupported settings.
     """
     defined = project.document["services"]
     builders: dict[str, str] = {}
-    # Of several services with one image, a chosen one builds it.
+    # If several services share an image, prefer a selected service to build it.
     for name in (*(services or ()), *defined):
         if given := defined[name].get("build"):
             for image in (name_image(project.name, name, defined[name]), *(given.get("tags") or ())):
@@ -103,7 +106,7 @@ def list_builds(
 
 
 def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) -> list[ServiceBuild]:
-    """Order builds by their bases, then by `depends_on`, then as in the file. Raises InvalidInput for a cycle."""
+    """Order builds by base image, then by `depends_on`, then by file order. Raises InvalidInput for a cycle."""
     left, done = list(builds), list[ServiceBuild]()
     needs = {build.service: set(list_needed(services, [build.service])) - {build.service} for build in builds}
     while left:
@@ -112,7 +115,7 @@ def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) ->
         if not ready:
             steps = [f"{build.service} on {base}" for build in left for base in build.bases if base in missing]
             raise InvalidInput(f"services.{left[0].service}.build: images build on each other: {', '.join(steps)}")
-        # `depends_on` is about containers, so it yields where it contradicts the Dockerfiles.
+        # `depends_on` is about containers, so the Dockerfiles' order wins if the two conflict.
         done.append(next((build for build in ready if later.isdisjoint(needs[build.service])), ready[0]))
         left.remove(done[-1])
     return done
@@ -143,13 +146,14 @@ def _read_build(
     if declared := build_args.keys() & list_open_arguments(dockerfile, args, options.get("target", "")):
         args = options["args"] = {name: build_args[name] for name in sorted(declared)} | args
     if named:
-        # The API of engines has no named contexts.
+        # The engine API does not support named contexts, so substitute the images in the Dockerfile.
         dockerfile = replace_images(dockerfile, args, named)
         added = dockerfile.encode(errors="surrogateescape")
         context = replace(context, dockerfile=f"{context.dockerfile}.contexts", added=added)
     tags = given.get("tags") or []
     needed = list_needed_images(dockerfile, args, options.get("target", ""))
-    # An image nginx with `FROM nginx` would otherwise be outdated by each of its builds.
+    # Exclude the image's own names. Otherwise an image named nginx with `FROM nginx` would be outdated by its own
+    # build.
     bases = {tagged(base) for base in needed if "@" not in base} - {tagged(each) for each in (image, *tags, *folders)}
     contexts = {
         key: _read_named_context(f"{place}.additional_contexts.{key}", address, sources, clones)
@@ -168,7 +172,8 @@ def _read_build(
         source=" ".join(parts),
         bases=sorted(bases),
         options=options,
-        # Only the cluster knows whether the value of a reference has changed. The builder's cache keeps this short.
+        # Always build if secrets are referenced, because only the cluster knows whether their values changed. The
+        # builder's cache keeps this fast.
         always=service.get("pull_policy") == "build"
         or SECRETS_ARGUMENT in args
         or has_reference(json.dumps([image, tags, options])),
@@ -181,7 +186,10 @@ def _read_build(
 def _parse_named_contexts(
     place: str, given: Mapping[str, Any], project: Project
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the images of `additional_contexts`, and its folders and repositories, by name. Raises InvalidInput."""
+    """Split `additional_contexts` into two mappings by name: images, and folders or repositories.
+
+    Raises InvalidInput.
+    """
     images, folders, services = {}, {}, project.document["services"]
     for name, value in (given.get("additional_contexts") or {}).items():
         where = f"{place}.additional_contexts.{name}"
@@ -200,7 +208,10 @@ def _parse_named_contexts(
 
 
 def _read_named_context(place: str, address: str, sources: Sequence[str], clones: Clones) -> Context:
-    """Return a folder or a repository, of which the Dockerfile uses `sources`. Raises DeployError."""
+    """Return the context for an additional folder or repository, of which the Dockerfile uses `sources`.
+
+    Raises DeployError.
+    """
     inline = f"FROM scratch\nCOPY {json.dumps([*sources, '/'])}\n"
     if is_remote(address):
         return clones.read_context(place, {"context": address, "dockerfile_inline": inline})[0]
@@ -212,9 +223,9 @@ def _read_named_context(place: str, address: str, sources: Sequence[str], clones
 def find_outdated(
     connection: Connection, builds: Collection[ServiceBuild], *, again: bool = False
 ) -> Iterator[ServiceBuild]:
-    """Yield the images that no reachable node has, or whose files, options or bases changed; with `again`, all.
+    """Yield the builds that must run: no reachable node has the image, or its files, options or bases changed.
 
-    `builds` are in the order of `list_builds`.
+    With `again`, yield all of them. `builds` must be in the order that `list_builds` returns.
     """
     held = _fetch_held(connection) if builds else {}
     digests = {name: row["digest"] for name, row in held.items()}
@@ -228,7 +239,7 @@ def find_outdated(
 
 
 def build_all(connection: Connection, builds: Collection[ServiceBuild], report: Report) -> None:
-    """Build the images in their order, identical ones once. Raises DeployError if a build fails."""
+    """Build the images in order, running identical builds only once. Raises DeployError if a build fails."""
     digests = {name: row["digest"] for name, row in _fetch_held(connection).items()}
     groups: dict[str, list[ServiceBuild]] = {}
     for build in builds:
@@ -245,16 +256,17 @@ def build_all(connection: Connection, builds: Collection[ServiceBuild], report: 
 
 
 def _fetch_held(connection: Connection) -> dict[str, Any]:
-    """Return the images of the namespace that a reachable node has, by their names."""
+    """Return the namespace's images that are available on a reachable node, by name."""
     rows = fetch_all_rows(connection, "/images/held", "images")
-    # Older daemons answer no status.
+    # Older daemons return no status.
     return {row["name"]: row for row in rows if row.get("status", "available") == "available"}
 
 
 def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:
-    """Return `project` with the images of its builds. Those that are `pending` have a digest that no image has.
+    """Return `project` with each `build` replaced by the name of its image.
 
-    So the cluster can check the project before they are built.
+    Images that are still `pending` get a placeholder digest, so that the cluster can validate the project before they
+    are built.
     """
     not_built = {tagged(build.image) for build in pending}
     services = {}
@@ -270,7 +282,7 @@ def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Proj
 
 
 def mark_unbuilt_images(plan: Mapping[str, Any]) -> None:
-    """Replace the digests that `add_images` has made up by words, in the changed fields of a dry run's answer."""
+    """Replace the placeholder digests from `add_images` with "(to be built)" in a dry-run response, in place."""
     for field in (field for change in plan["objects"] for field in change.get("fields") or ()):
         if field["new"] is not None:
             field["new"] = field["new"].replace(f"@{_NOT_BUILT}", " (to be built)")

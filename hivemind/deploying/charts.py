@@ -1,4 +1,4 @@
-"""Reads a Helm chart and its values, and installs or upgrades a release."""
+"""Read a Helm chart and its values, and install or upgrade a release."""
 
 from __future__ import annotations
 
@@ -26,7 +26,11 @@ def send(
     report: Report = ignore,
     **query: Any,
 ) -> dict[str, Any]:
-    """Return the response to a request. `report` is needed if `body` has decrypted values. Raises ClientError."""
+    """Send a request and return the response data. Raises ClientError.
+
+    If an older node rejects the list of decrypted values in `body`, the request is retried without it, and `report`
+    gets a warning.
+    """
     from hivemind.client import ApiError
     from hivemind.deploying.older_nodes import drop_decrypted
 
@@ -39,7 +43,10 @@ def send(
 
 
 def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Return the body that names the chart, or has it if it is a file or a folder. Raises InvalidInput."""
+    """Return the request fields that identify a chart. A local file or folder is included as an archive.
+
+    Raises InvalidInput.
+    """
     names = ("version", "devel", "repo", "username", "password")
     body = {"chart": chart, **{name: options[name] for name in names if options.get(name)}}
     path = Path(chart)
@@ -51,7 +58,7 @@ def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
 
 
 def pack_chart(path: Path) -> bytes:
-    """Return the chart in a file or a folder as .tgz. Raises InvalidInput."""
+    """Return a local chart file or folder as .tgz data. Raises InvalidInput."""
     from api.formats.helm.charts.folder import pack_folder
 
     try:
@@ -61,7 +68,7 @@ def pack_chart(path: Path) -> bytes:
 
 
 def load_values(file: str, keyring: Keyring | None = None) -> dict[str, Any]:
-    """Return the values in a file or at a URL, as Helm reads them."""
+    """Load a Helm values file from a path or URL, parsing it as Helm does."""
     import yaml
 
     from api.formats import go_yaml
@@ -82,7 +89,7 @@ def load_values(file: str, keyring: Keyring | None = None) -> dict[str, Any]:
 
 
 def describe_decrypted(keyring: Keyring) -> dict[str, Any]:
-    """Return the field of a request that lists the values which `load_values` has decrypted; nothing without any."""
+    """Return the request field that lists the values decrypted by `load_values`, or an empty dict."""
     from api.formats import go_yaml
 
     def list_texts(value: Any, name: str) -> list[tuple[str, str]]:
@@ -94,14 +101,17 @@ def describe_decrypted(keyring: Keyring) -> dict[str, Any]:
 
     found = []
     for key, text in chain.from_iterable(keyring.decrypted.values()):
-        # Without a key, the file was encrypted as a whole.
+        # An empty key means that the file was encrypted as a whole.
         found += [(key, text)] if key else list_texts(go_yaml.load(text), "")
     # Templates often trim the final newline of a block scalar.
     return {"decrypted": [{"name": key, "value": text.strip()} for key, text in found]} if found else {}
 
 
 def install_or_upgrade(connection: Connection, name: str, body: dict[str, Any], report: Report) -> dict[str, Any]:
-    """Begin to bring release `name` to the chart and the values in `body`, and return the answer."""
+    """Start installing or upgrading the release `name` with the chart and values in `body`.
+
+    Return the response.
+    """
     if find_release(connection, name) is None:
         return send(
             connection,

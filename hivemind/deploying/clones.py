@@ -1,6 +1,6 @@
-"""Contexts of builds that are git repositories.
+"""Clone build contexts that are Git repositories.
 
-The command line clones them, not a node: it has the user's logins and SSH keys, as docker compose has.
+As with docker compose, the CLI clones them rather than a node, because it has the user's credentials and SSH keys.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SWITCHES = {"submodules": "submodules", "lfs": "lfs", "keep-git-dir": "keeps_gi
 
 
 class GitSource(Struct, frozen=True, kw_only=True):
-    """What the address of a context names. `login` is ``user:password``, or empty."""
+    """The parsed Git URL of a build context. `login` is ``user:password``, or empty."""
 
     url: str
     login: str = ""
@@ -66,14 +66,17 @@ def parse_source(address: str) -> GitSource:
         else:
             expected = f"{', '.join(_REFS)} or subdir, or true or false for {', '.join(_SWITCHES)}"
             raise CheckoutFailed(f"expected {expected} after the question mark, got {key!r}")
-    # A plus would begin a refspec.
+    # A leading plus would be read as a refspec.
     if not is_ref(fields["ref"]) or fields["ref"].startswith("+"):
         raise CheckoutFailed(f"expected a branch, a tag or a commit, got {fields['ref']!r}")
     return GitSource(url=url, **fields)
 
 
 class Clones:
-    """The clones of one deploy, which are deleted when `stack` ends. Services with the same commit share one."""
+    """The Git clones of one deploy. Services that use the same commit share a clone.
+
+    The clones are deleted when the ExitStack `stack` closes.
+    """
 
     def __init__(self, stack: ExitStack, report: Report) -> None:
         self._report = report
@@ -81,7 +84,7 @@ class Clones:
         self._made: dict[GitSource, tuple[Path, str]] = {}
 
     def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[Context, str]:
-        """Return the context of the `build` of a service, and a text that changes with its commit.
+        """Clone a service's build context, and return it with a string identifying its commit and clone options.
 
         Raises DeployError.
         """
@@ -113,7 +116,7 @@ class Clones:
 
 
 def _confine(root: Path, path: Path, place: str) -> Path:
-    """Return `path` without links. Raises InvalidInput if it leads to files of this machine."""
+    """Resolve symlinks in `path`. Raises InvalidInput if the result is outside the clone at `root`."""
     try:
         found = path.resolve()
     except (OSError, RuntimeError, ValueError) as error:
@@ -124,8 +127,8 @@ def _confine(root: Path, path: Path, place: str) -> Path:
 
 
 def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple[Path, str]:
-    """Clone into the new `folder`, and return that with the hash of its commit. Raises DeployError."""
-    # Imported here, so that projects without repositories do not wait for them.
+    """Clone into the new directory `folder`, and return it with the commit hash. Raises DeployError."""
+    # Imported lazily, to keep projects without Git contexts fast.
     import trio
 
     from runtime.pipelines.checkout import ExtraFailed, Extras, Repository
@@ -138,8 +141,9 @@ def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple
         try:
             found = await trio.socket.getaddrinfo(find_server(source.url).host, None)
         except OSError:
-            found = []  # A proxy or the settings of ssh may know the name.
-        # The user chose this server. Others, which the repository names, may not be on this machine or its link.
+            found = []  # A proxy or the SSH configuration may still resolve the name.
+        # Allow this server, which the user chose. Other servers that the repository names must not be loopback or
+        # link-local.
         urls = UserUrls(ip_network(ip_address(item[4][0])) for item in found)
         extras = Extras(submodules=source.submodules, lfs=source.lfs)
         repository = Repository(source.url, source.login, urls, personal=True)

@@ -1,4 +1,4 @@
-"""Which compose files a command means, and the stack that they describe."""
+"""Find the compose files that a command refers to, and the name of their stack."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from hivemind.deploying.input_files import read
 
 
 def list_default_files(environment: Mapping[str, str]) -> list[Path]:
-    """Find the files as docker compose does: COMPOSE_FILE, also in .env, or else compose.yaml with its override,
-    here or further up. Returns nothing if there are none."""
+    """Find the default compose files as docker compose does, or return an empty list.
+
+    COMPOSE_FILE, from the environment or .env, comes first. Otherwise use compose.yaml and its override file, from the
+    current directory or a parent.
+    """
     from api.formats.compose.loader.loading import find_files_in, read_project_variables
 
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
@@ -26,8 +29,11 @@ def list_default_files(environment: Mapping[str, str]) -> list[Path]:
 
 
 def resolve_stack(name: str) -> str:
-    """Return the name of the stack `name`: ``.`` is that of the project here, and ``shop.yaml`` that of this
-    file."""
+    """Resolve a stack argument to a stack name.
+
+    ``.`` means the project in the current directory, and a file name such as ``shop.yaml`` means that file's project.
+    Other names are returned unchanged.
+    """
     if "." not in name:
         return name
     from api.formats.compose.loader.errors import ComposeError
@@ -44,12 +50,12 @@ def resolve_stack(name: str) -> str:
 
 
 def has_project() -> bool:
-    """Return whether ``.`` names a stack."""
+    """Return whether the current directory has a project, so that ``.`` can be used as a stack name."""
     return bool(list_default_files(os.environ)) or is_application_folder(Path.cwd())
 
 
 def name_folder(folder: Path) -> str:
-    """Return the name of the stack for a folder without a compose file. Raises InvalidInput."""
+    """Derive a stack name from a folder that has no compose file. Raises InvalidInput."""
     from api.formats.compose.loader.loading import derive_name
 
     if not (name := derive_name(folder)):

@@ -1,4 +1,4 @@
-"""How the user resolves conflicts between a project's folders and their volumes."""
+"""The user's choices for resolving conflicts between a project's local folders and their copies in volumes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from msgspec import Struct
 
 
 class ConflictChoices(Struct, frozen=True):
-    """The local paths of ``--overwrite`` and ``--keep``.
+    """The local paths given to ``--overwrite`` and ``--keep``.
 
     Attributes:
-        command: the words of the command that repeats this deploy. Warnings add one of the two flags to it.
+        command: the command line that repeats this deploy. Warnings suggest it with one of the two flags appended.
     """
 
     command: Sequence[str]
@@ -29,7 +29,7 @@ def make_deploy_command(
     only: Sequence[str] = (),
     prune: bool | None = None,
 ) -> list[str]:
-    """Return the words of ``hivemind stack deploy`` with these arguments."""
+    """Return the ``hivemind stack deploy`` command line for these arguments, as a list of words."""
     words = ["hivemind", "stack", "deploy", *filter(None, [name])]
     for flag, values in (("-f", files), ("--profile", profiles), ("--env-file", env_files), ("--only", only)):
         words += [word for value in values for word in (flag, str(value))]

@@ -1,4 +1,4 @@
-"""What a deploy needs of its connection to the cluster."""
+"""The cluster connection interface that the deploy library uses, with helpers for paginated lists."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Connection(Protocol):
-    """A cluster with credentials, and the namespace of names without one. Requests raise ClientError."""
+    """An authenticated connection to a cluster, with a default namespace. Requests raise ClientError."""
 
     @property
     def namespace(self) -> str | None: ...
@@ -24,18 +24,18 @@ class Connection(Protocol):
         """Return the same connection for another namespace."""
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
-        """Call `work` with a client for requests, and return its result. `work` must wait for nothing else."""
+        """Call `work` with a lightweight API client, and return its result. `work` must await only that client."""
 
     def run(self, work: Callable[[Client], Awaitable[T]]) -> T:
-        """Call `work` with a client under trio, and return its result."""
+        """Run `work` under trio with a full API client, and return its result."""
 
 
 def fetch_all_rows(
     connection: Connection, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
 ) -> list[dict[str, Any]]:
-    """Return all items of the list at `path`, which the answers have under `key`. Filters in `query` may be None.
+    """Fetch all pages of the list at `path`, and return the items, which each response has under `key`.
 
-    `look` gets each page.
+    Filters in `query` that are None are omitted. `look` is called with each page.
     """
     return connection.ask(lambda client: collect_rows(client, path, key, look=look, **query))
 
@@ -43,7 +43,7 @@ def fetch_all_rows(
 async def collect_rows(
     client: AsyncRequests, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
 ) -> list[dict[str, Any]]:
-    """As `fetch_all_rows`, with a client that is open already."""
+    """Fetch all pages of a list with an open client. This is the async form of `fetch_all_rows`."""
     rows: list[dict[str, Any]] = []
     offset: int | None = 0
     while offset is not None:

@@ -1,4 +1,4 @@
-"""Lists the variables of a compose project that came from encrypted files, so that the cluster keeps them secret."""
+"""List a compose project's variables that came from encrypted files, so that the cluster keeps them secret."""
 
 from __future__ import annotations
 
@@ -22,13 +22,16 @@ _TAKES_REFERENCES = re.compile(
     r"x-(?!hivemind)|(secrets|configs)\..+\.content$"
     r"|services\..+\.(command|entrypoint|environment|env|labels|healthcheck\.test)($|[.\[])"
 )
-"""The places of a compose file where a secret reference can stand for a variable's value."""
+"""Matches the paths in a compose file where a secret reference can replace a variable's value."""
 _SHELL_SYNTAX = re.compile(r"""[\s'"\\]""")
 _VARIABLE = re.compile(r"\$\{?(\w+)")
 
 
 def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes], keyring: Keyring) -> Project:
-    """Return `project` with the values that `keyring` has decrypted in `contents`, the files it was loaded from."""
+    """Return `project` with a list of the values that `keyring` decrypted.
+
+    `contents` holds the project's files.
+    """
     services = project.document["services"].values()
     builds = [each.get("build") for each in services]
     commands = [word for each in services for key in ("command", "entrypoint") for word in each.get(key) or ()]
@@ -49,7 +52,7 @@ def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes]
             is_built = len(value) >= SHORTEST and _contains(builds, value)
             if is_built:
                 warnings.append(f"the decrypted variable {name} is part of a build, which does not keep it secret")
-            # A service's env file may define the name of a project variable, too.
+            # A service's env file may define a different variable with the same name as a project variable.
             is_variable = project.variables.get(name, value) == value
             may_split = is_variable and name in in_command_lines and bool(_SHELL_SYNTAX.search(value))
             is_split = may_split and not _contains(commands, value)
@@ -61,11 +64,15 @@ def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes]
 
 
 def _list_values(project: Project, data: bytes, encrypted: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-    """Yield the encrypted variables of an env file as compose reads them. SOPS takes quotes for part of a value."""
+    """Yield an env file's encrypted variables, parsed as compose does.
+
+    SOPS, in contrast, keeps quotes in values.
+    """
     if not encrypted:
         return
     text, parsed = data.decode(errors="replace"), {}
-    # A file of `format: raw` need not be valid otherwise, nor the reverse. The loader has accepted one of both.
+    # Try both formats: a `format: raw` file may be invalid as a normal env file, and vice versa. The loader accepted
+    # one of them.
     with suppress(ComposeError):
         parsed = parse_env_variables(text, project.variables)
     with suppress(ComposeError):

@@ -1,4 +1,6 @@
-"""The errors of this package, with messages for users. Requests raise ClientError.
+"""The exceptions of the deploy library, with messages meant for users.
+
+API requests raise ClientError instead.
 
 DeployError       a step has failed, such as a build or the copy of a folder
 └── InvalidInput  a file or an option is wrong; nothing was changed

@@ -1,4 +1,4 @@
-"""The progress that a deploy reports to its caller."""
+"""The progress events that a deploy reports to its caller."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from msgspec import Struct
 
 
 class DeployWarning(Struct, frozen=True):
-    """The deploy continues, but does something that the user may not expect."""
+    """A warning: the deploy continues, but does something that the user may not expect."""
 
     text: str
 
 
 class Notice(Struct, frozen=True):
-    """A fact that needs no action, such as the files that are copied to a volume."""
+    """An informational message, such as a list of the files that are copied to a volume."""
 
     text: str
 
 
 class CloneStarted(Struct, frozen=True):
-    """The context of a build is being cloned."""
+    """A build context is being cloned from a Git repository."""
 
     url: str
 
@@ -31,7 +31,7 @@ class BuildStarted(Struct, frozen=True):
 
 
 class OutputLine(Struct, frozen=True):
-    """A line from git or from the builder."""
+    """A line of output from Git or from the image builder."""
 
     text: str
 
@@ -41,4 +41,7 @@ Report = Callable[[Event], None]
 
 
 def ignore(event: Event) -> None:
-    """The `Report` of a request whose events a later one repeats, or that has none."""
+    """Discard an event.
+
+    Use this `Report` for requests that have no events, or whose events a later request repeats.
+    """

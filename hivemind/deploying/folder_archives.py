@@ -1,4 +1,4 @@
-"""Describes the project's folders, and sends them to their volumes."""
+"""Index the local folders that a compose project mounts, and upload them to their volumes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ Write = Callable[[bytes], None]
 
 
 def index_folder(folder: Folder) -> FolderIndex:
-    """Describe the mounted parts of a folder that exist, without sockets, pipes and devices. Raises OSError."""
+    """Index the existing files in the mounted parts of a folder, skipping sockets, pipes and devices.
+
+    Raises OSError.
+    """
     entries: dict[str, Entry] = {}
     parts = sorted(part for part in folder.parts if (folder.path / part).exists())
     waiting = [part for part in parts if not is_within(part, set(parts) - {part})]
@@ -37,13 +40,13 @@ def index_folder(folder: Folder) -> FolderIndex:
         entries[parent] = describe_file(str(folder.path / parent), (folder.path / parent).stat())
     while waiting:
         name = waiting.pop()
-        # As for Docker, a mounted link stands for its target.
+        # As with Docker, a symlink that is itself mounted is followed.
         path = (folder.path / name).resolve() if name in tops else folder.path / name
         try:
             entry = describe_file(str(path), path.lstat())
             inner = os.listdir(path) if entry.kind == "directory" else []
         except FileNotFoundError:
-            # A whole mount that counted as empty would have its files removed from the volume.
+            # Fail if a whole mount has vanished: treating it as empty would delete its files from the volume.
             if name in tops:
                 raise
             continue
@@ -58,7 +61,10 @@ def index_folder(folder: Folder) -> FolderIndex:
 async def send_edits(
     client: Client, name: str, folder: Folder, index: FolderIndex, paths: Collection[str] | None
 ) -> SyncReport:
-    """Copy the files `paths` to volume `name`. With None, only ask what a copy would do. Raises as `upload`."""
+    """Sync the files `paths` to the volume `name`, or do a dry run if `paths` is None.
+
+    Raises the same errors as `upload`.
+    """
 
     def pack(write: Write) -> None:
         with (
@@ -96,12 +102,15 @@ class _Pipe(io.RawIOBase):
 
 
 async def upload(client: Client, path: str, pack: Callable[[Write], None], **params: Any) -> Any:
-    """PUT what `pack` writes in a worker thread, and return the answer's data. Raises ClientError and OSError."""
+    """Run `pack` in a worker thread, stream its output in a PUT request, and return the response data.
+
+    Raises ClientError or OSError.
+    """
     send, receive = trio.open_memory_channel[bytes](1)
 
     async def packed() -> None:
         await trio.to_thread.run_sync(pack, lambda piece: trio.from_thread.run(send.send, piece))
-        # Only now: a truncated archive must not look like a whole one.
+        # Close only on success, so that a truncated archive cannot look complete.
         send.close()
 
     try:

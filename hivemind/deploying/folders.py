@@ -1,4 +1,7 @@
-"""Keeps the volumes that stand for the project's folders up to date: fills new ones, and copies later edits."""
+"""Sync the local folders that a compose project bind-mounts to the cluster volumes that replace them.
+
+The first deploy fills each volume, and later deploys copy the local edits.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +33,13 @@ if TYPE_CHECKING:
     from hivemind.client import Client
 
 ALL_NODES = "*"
-"""Stands for the node of a volume of type `folder`."""
+"""Used in place of a node ID for a volume of type `folder`, which exists on all nodes."""
 _CLEANUP_S = 30.0
 _NAMED_FILES = 10
 
 
 class Edits(Struct, frozen=True):
-    """How a folder differs from its volume."""
+    """The differences between a local folder and its volume."""
 
     folder: Folder
     index: FolderIndex
@@ -48,13 +51,13 @@ class Edits(Struct, frozen=True):
         return not self.report.conflicts and bool(self.report.copied or self.report.removed)
 
     def touch(self, part: str) -> bool:
-        """Return whether files at or below `part` of the volume differ."""
+        """Return whether any file at or below the volume path `part` differs."""
         paths = (*self.report.copied, *self.report.removed, *self.report.conflicts)
         return not self.report.complete or any(is_within(path, [part]) for path in paths)
 
 
 def check_choices(project: Project, choices: ConflictChoices) -> None:
-    """Raise InvalidInput for a path that has nothing to do with a volume."""
+    """Raise InvalidInput if an --overwrite or --keep path is unrelated to every mounted folder."""
     for option, paths in (("--overwrite", choices.overwrite), ("--keep", choices.keep)):
         for path in paths:
             if not any(_relate([path], folder) for folder in project.folders.values()):
@@ -62,7 +65,7 @@ def check_choices(project: Project, choices: ConflictChoices) -> None:
 
 
 def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
-    """Return those of the local `paths` that concern `folder`, relative to it."""
+    """Return the local `paths` that overlap with `folder`, made relative to it."""
     top, related = Path(os.path.abspath(folder.path)), []
     for path in (Path(os.path.abspath(each)) for each in paths):
         if top.is_relative_to(path):
@@ -78,12 +81,12 @@ def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
 async def compare_folders(
     client: Client, project: Project, homes: Mapping[str, str | None], choices: ConflictChoices, report: Report
 ) -> dict[str, Edits]:
-    """Compare the folders that services mount with their volumes, and warn of what a deploy will not copy.
+    """Compare the mounted folders with their volumes, and warn about anything that the deploy will not copy.
 
-    `homes` has the node of each volume of the stack.
+    `homes` maps each of the stack's volumes to its node.
 
     Raises:
-        ClientError: the server does not answer.
+        ClientError: the server does not respond.
     """
     found = {}
     mounted = {mount["source"] for _, mount in _list_mounts(project)}
@@ -149,7 +152,7 @@ def _name_files(top: Path, paths: Sequence[str]) -> str:
 
 
 def _make_command(choices: ConflictChoices, option: str, top: Path, paths: Sequence[str]) -> str:
-    """Return the deploy with `option` for the files, or for the folder that has them all."""
+    """Return a deploy command that passes `option` for each path, or for their common folder if there are many."""
     named = paths if len(paths) <= _NAMED_FILES else [os.path.commonpath(paths)]
     return shlex.join([*choices.command, *(word for path in named for word in (option, _show(top / path)))])
 
@@ -162,7 +165,7 @@ def _show(path: Path) -> str:
 
 
 def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
-    """Raise DeployError if conflicts would leave a service with old files that it only reads."""
+    """Raise DeployError if sync conflicts would leave a service with outdated files that it only reads."""
     for name, mount in _list_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
         if found is None or not found.report.conflicts or not found.touch(part):
@@ -174,7 +177,10 @@ def refuse_stale_mounts(project: Project, edits: Mapping[str, Edits]) -> None:
 
 
 def list_readers(project: Project, edits: Mapping[str, Edits]) -> set[str]:
-    """Return the services that mount edited files read-only or singly. As with configs, they get new containers."""
+    """Return the services that mount edited files read-only or as single files.
+
+    Their containers are replaced, as they would be after a config change.
+    """
     readers = set()
     for name, mount in _list_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
@@ -184,7 +190,7 @@ def list_readers(project: Project, edits: Mapping[str, Edits]) -> set[str]:
 
 
 def _list_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the mounts of `project.folders`, each with the name of its service."""
+    """Yield (service name, mount) for each mount of one of `project.folders`."""
     for name, service in project.document["services"].items():
         for mount in service.get("volumes", ()):
             if mount["type"] == "volume" and mount.get("source") in project.folders:
@@ -192,7 +198,7 @@ def _list_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 
 async def copy_edits(client: Client, edits: Mapping[str, Edits], report: Report) -> None:
-    """Copy the edits of the folders without conflicts.
+    """Copy local edits to the volumes, skipping folders that have conflicts.
 
     Raises:
         ClientError: a request failed.
@@ -219,10 +225,10 @@ async def copy_edits(client: Client, edits: Mapping[str, Edits], report: Report)
 
 
 async def fill_volumes(client: Client, project: Project, present: Mapping[str, str | None], report: Report) -> set[str]:
-    """Give the volumes of `project.folders` that have no data yet their files. Returns their names.
+    """Copy `project.folders` to those of their volumes that have no data yet, and return the volumes' names.
 
-    A new volume whose files did not arrive is deleted, so that the next deploy tries again. `present` has the node of
-    each volume of the stack.
+    A new volume whose files did not arrive is deleted, so that the next deploy tries again. `present` maps each of the
+    stack's volumes to its node.
 
     Raises:
         ClientError: a request failed.
@@ -244,7 +250,8 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
                 homes[name] = await _fill(client, name, folder, report, node=_find_sibling_node(project, name, homes))
         except BaseException as error:
             if name not in present:
-                # Runs of pipelines may delete no volume. One without data is filled by the next deploy, too.
+                # Ignore API errors: pipeline runs are not allowed to delete volumes, and the next deploy fills an empty
+                # volume anyway.
                 with trio.move_on_after(_CLEANUP_S, shield=True), suppress(ApiError):
                     await client.post("/volumes/delete", {"name": name, "force": True})
             if isinstance(error, OSError):
@@ -255,7 +262,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
 
 
 async def _create_volume(client: Client, project: Project, name: str, folder: Folder) -> bool:
-    """Create the volume of a folder, and return whether it is on all nodes. Raises ClientError."""
+    """Create the volume for a folder, and return whether it exists on all nodes. Raises ClientError."""
     stack = project.name
     body = {"name": name, "namespace": stack, "labels": {LABEL: stack, FOLDER_LABEL: "true"}}
     if folder.on_all_nodes:
@@ -291,7 +298,7 @@ def _is_worth_copying(project: Project, name: str) -> bool:
 
 
 def _has_files(folder: Folder) -> bool:
-    """A folder that cannot be read may have some."""
+    """Return whether a folder contains any files. An unreadable folder is assumed to."""
     return any(
         path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
         for path in _list_tops(folder)
@@ -299,9 +306,10 @@ def _has_files(folder: Folder) -> bool:
 
 
 def _is_for_user(project: Project, name: str) -> bool:
-    """Return whether the folder of a volume belongs to the `user` of a service that mounts it, other than root.
+    """Return whether a volume's local folder is owned by the non-root `user` of a service that mounts it.
 
-    The service could not write to a new volume. Other empty folders are not copied, so the image decides the owner.
+    Such a folder is copied even if it is empty, because the service could not write to a fresh volume. Other empty
+    folders are not copied, so the image determines the owner.
     """
     services = project.document["services"]
     users = {
@@ -314,8 +322,10 @@ def _is_for_user(project: Project, name: str) -> bool:
 
 
 def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
-    """Return the node of another volume of a service that mounts the volume `name`: a container needs all on one
-    node."""
+    """Return the node of another volume that is mounted together with the volume `name`, or None.
+
+    All volumes of a container must be on the same node.
+    """
     for service in project.document["services"].values():
         mounted = [mount.get("source") for mount in service.get("volumes", ()) if mount["type"] == "volume"]
         if name in mounted:
@@ -326,7 +336,7 @@ def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | No
 
 
 async def _fill(client: Client, name: str, folder: Folder, report: Report, *, node: str | None) -> str:
-    """Copy the files to a volume without data, and return its node."""
+    """Copy a folder to an empty volume, and return the volume's node."""
     is_whole = "" in folder.parts
 
     def pack(write: Write) -> None:
@@ -337,7 +347,7 @@ async def _fill(client: Client, name: str, folder: Folder, report: Report, *, no
     params = {} if node is None else {"node": node}
     answer = await upload(client, f"/volumes/{path_part(name)}/restore", pack, **params)
     try:
-        # After a whole copy, this only records the base against which later deploys find the edits.
+        # After a full copy, this only records the baseline against which later deploys detect edits.
         index = await trio.to_thread.run_sync(index_folder, folder)
         await send_edits(client, name, folder, index, () if is_whole else index.entries)
     except (OSError, ApiError) as error:

@@ -1,4 +1,4 @@
-"""Gives a folder without a compose file a generated one."""
+"""Generate a compose file for an application folder that has none, by detecting how to build it."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ def generate(
     variables: Mapping[str, str],
     git_secrets: Collection[str] = (),
 ) -> Generated:
-    """Return the compose file of an application. Raises InvalidInput.
+    """Generate the compose file for an application folder. Raises InvalidInput.
 
-    `variables` are those that the services get besides the stack's and those of ``.env``. `git_secrets` are the names
-    of those that a git stack takes from secrets, which builds get like those of ``.env``.
+    `variables` are passed to the services in addition to the stack's variables and those in ``.env``. `git_secrets`
+    names the variables that a Git stack takes from secrets; builds treat them like variables from ``.env``.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import read_project_variables
@@ -69,7 +69,7 @@ def generate(
 
 
 def describe_guesses(stack: str, generated: Generated, settings: StackBuild) -> list[str]:
-    """Return the lines that say how the project is built, where each value comes from, and how to correct it."""
+    """Return lines that show the build settings, whether each was detected or set, and how to correct them."""
     from api.formats.detection.generation import name_set_command
 
     recipe, port = generated.recipe, generated.port
@@ -84,7 +84,7 @@ def describe_guesses(stack: str, generated: Generated, settings: StackBuild) -> 
 
 
 def advise_failed_build(stack: str, generated: Generated) -> str:
-    """Return the sentence that names the variables which a build has not got; "" if there are none."""
+    """Return a hint that lists the variables withheld from a failed build, or "" if there are none."""
     from api.formats.detection.generation import name_env_command
     from api.formats.detection.recipe import join_names
 
@@ -93,7 +93,7 @@ def advise_failed_build(stack: str, generated: Generated) -> str:
 
 
 def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
-    """Return a warning for each of the `unset` database URLs that the code reads."""
+    """Return a warning for each `unset` database URL variable that the application's code reads."""
     from api.formats.detection.database_use import find_database_variables
     from api.formats.detection.folder import Folder
     from consensus.model.missing_database import URL_ENGINES, advise_database
@@ -109,7 +109,7 @@ def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) 
 
 
 def require_application(folder: Path) -> None:
-    """Raise InvalidInput for a local chart or manifests, which have their own commands."""
+    """Raise InvalidInput if the folder holds a Helm chart or Kubernetes manifests, which need other commands."""
     from api.formats.detection.folder import DetectionError, Folder
     from api.formats.detection.formats import detect_format
 

@@ -1,4 +1,4 @@
-"""Builds one image on a node, and reports its log."""
+"""Build one image on a cluster node, and stream its build log."""
 
 from __future__ import annotations
 
@@ -19,9 +19,15 @@ if TYPE_CHECKING:
     from hivemind.deploying.build_context import Context
 
 _SAFE_IN_URL = 16_000
-"""Longer options go into the body, because a node may refuse a request head of 32 KiB."""
+"""The maximum size of the build options in the URL.
+
+Longer options go into the body, because a node may reject a request head of 32 KiB.
+"""
 _MOST_IN_URL = 64_000
-"""For older nodes, which take options only in the URL. The HTTP library sends up to 64 KiB."""
+"""The hard limit for older nodes, which accept options only in the URL.
+
+The HTTP library sends up to 64 KiB.
+"""
 
 
 async def run_build(
@@ -35,9 +41,9 @@ async def run_build(
     credentials: Mapping[str, Any] = {},
     advice: str = "",
 ) -> str:
-    """Build an image, and report its log. Returns the digest. `named` are the further contexts.
+    """Build an image, report its log, and return its digest. `named` holds the additional build contexts.
 
-    Raises DeployError if the build fails, with `advice` at its end, and ClientError.
+    Raises DeployError if the build fails, with `advice` appended to the message. Also raises ClientError.
     """
     options = {**options, "contexts": list(named), "has_credentials": bool(credentials)}
     wanted = {name: value for name, value in options.items() if value}
@@ -46,7 +52,7 @@ async def run_build(
     first = _encode_line(credentials) if credentials else b""
 
     async def send(*, options_in_body: bool) -> dict[str, Any]:
-        """Return the last event."""
+        """Send the build request, report its log lines, and return the last event."""
         last: dict[str, Any] = {}
         try:
             async with AsyncExitStack() as stack:
@@ -64,7 +70,7 @@ async def run_build(
                     if "log" in last:
                         report(OutputLine(last["log"]))
         except BaseException as error:
-            # Ctrl-C arrives in a group, too.
+            # Unwrap exception groups. Ctrl-C also arrives in a group.
             raise first_error(error) from None
         return last
 
@@ -90,7 +96,7 @@ def _encode_line(document: Mapping[str, Any]) -> bytes:
 
 
 class _Body(AsyncIterator[bytes]):
-    """`first`, followed by the pieces of each archive."""
+    """The streamed body of a build request: the bytes `first`, followed by the chunks of each archive."""
 
     def __init__(self, first: bytes, archives: Sequence[AsyncIterator[bytes]]) -> None:
         self._first = first

@@ -1,4 +1,4 @@
-"""Reads the files that users name: paths, standard input and URLs."""
+"""Read user-supplied input files from paths, standard input and URLs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def read(file: Path) -> bytes:
 
 
 def download(url: str, option: str) -> bytes:
-    """Return the content at the `url` that `option` names. Raises InvalidInput."""
+    """Download `url`. Raises InvalidInput, whose message names the command-line `option`."""
     import httpx2
 
     try:

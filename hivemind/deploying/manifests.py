@@ -1,4 +1,4 @@
-"""Reads the Kubernetes manifests in files, folders and at URLs."""
+"""Read Kubernetes manifests from files, folders and URLs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hivemind.deploying.input_files import URLS, download, read
 
 @contextmanager
 def limit_files() -> Iterator[None]:
-    """Apply the size limits to all files of the block together. Raises InvalidInput."""
+    """Apply one shared size limit to all files that are read inside the block. Raises InvalidInput."""
     from consensus.model.expansion import TooLarge, limit_document
 
     try:
@@ -25,7 +25,7 @@ def limit_files() -> Iterator[None]:
 
 
 def read_documents(given: str) -> Iterator[Any]:
-    """Yield the YAML documents in a file or at a URL, or in the files of a directory by name.
+    """Yield the YAML documents from a file, a URL, or a directory's manifest files in name order.
 
     Raises InvalidInput.
     """
@@ -63,7 +63,7 @@ def read_documents(given: str) -> Iterator[Any]:
 
 
 def _check_kind(document: dict[str, Any], file: str) -> None:
-    """Check that the file is a compose file. Raises InvalidInput for files of other commands."""
+    """Raise InvalidInput if the document is a compose file or an app spec, which need other commands."""
     for key, kind, command in (
         ("services", "a compose file", "stack deploy"),
         ("image", "the file of an app", "deploy"),

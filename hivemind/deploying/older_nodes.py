@@ -1,4 +1,4 @@
-"""Requests to nodes of older versions, which refuse newer query parameters, stages and fields."""
+"""Fallbacks for deploying to older nodes, which reject newer query parameters and request fields."""
 
 from __future__ import annotations
 
@@ -22,12 +22,15 @@ _NO_DEPLOYS = re.compile(
 
 
 def lacks_stack_deploys(error: ApiError) -> bool:
-    """Return whether a request was refused because the cluster is below feature level 6. Nothing was changed then."""
+    """Return whether a request was rejected, without any effect, because the cluster is below feature level 6."""
     return error.status in (400, 409) and _NO_DEPLOYS.search(str(error)) is not None
 
 
 def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:
-    """Return `body` without the list of decrypted values if `error` says that the node does not know it; else None."""
+    """If `error` says that the node does not know the field `decrypted`, warn and return `body` without it.
+
+    Otherwise return None.
+    """
     if "decrypted" not in body or not _NO_DECRYPTED.search(str(error)):
         return None
     report(DeployWarning("decrypted values are stored as plain text until the nodes are upgraded"))
@@ -35,7 +38,7 @@ def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> 
 
 
 def send_with_flag(send: Callable[..., T], name: str) -> T:
-    """Call `send` with the query parameter `name`, and again without it if the node does not know it."""
+    """Call `send` with the query parameter `name` set to true, and retry without it if the node rejects it."""
     try:
         return send(**{name: "true"})
     except ApiError as error:
@@ -45,7 +48,7 @@ def send_with_flag(send: Callable[..., T], name: str) -> T:
 
 
 async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], report: Report) -> Any:
-    """Send the deploy, and again without the newer fields if the node refuses them, which has changed nothing.
+    """Send a stack deploy. If an older node rejects newer fields, which changes nothing, retry without them.
 
     Raises:
         ClientError: the request failed for another reason.

@@ -1,4 +1,4 @@
-"""Prepares a one-off container of a compose project: builds images, copies folders, and starts dependencies."""
+"""Prepare a one-off container of a compose project: build images, copy folders, and start dependencies."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def prepare_one_off(
     pull: bool,
     inspect: bool,
 ) -> dict[str, Any]:
-    """Return the response of `POST /stacks/NAME/prepare-run`. `build`: whether to build current images, too.
+    """Prepare a one-off container of `service`, and return the response of `POST /stacks/NAME/prepare-run`.
 
-    Raises DeployError and ClientError.
+    With `build`, images are rebuilt even if they are up to date. Raises DeployError or ClientError.
     """
     from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
 

@@ -1,4 +1,4 @@
-"""Deploys a compose project: builds its images, copies its folders, and submits its services."""
+"""Deploy a compose project: build its images, copy its folders, and submit its services."""
 
 from __future__ import annotations
 
@@ -40,10 +40,11 @@ def deploy_project(
     adopt: bool = False,
     build_args: Mapping[str, str] = {},
 ) -> Submission:
-    """Build the images, copy the folders and submit the deploy, without waiting. Raises DeployError and ClientError.
+    """Build the images, copy the folders, and submit the deploy without waiting for it to finish.
 
-    `whole` also has the services that were not chosen, on whose images others may build. `build_args` are as for
-    `list_builds`. The other arguments are the flags of ``stack deploy``.
+    `whole` is the project including the services that were not selected, whose images may be needed as base images. For
+    `build_args`, see `list_builds`. The other arguments are the flags of ``stack deploy``. Raises DeployError or
+    ClientError.
     """
     from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
 
@@ -66,7 +67,8 @@ def deploy_project(
                 raise
     project = add_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
-    # Edits of folders cannot be rolled back. The check also says which services will wait for paths of the nodes.
+    # Do a dry run first, because folder edits cannot be rolled back. It also reports which services will wait for host
+    # paths.
     plan = check(project, report) if project.folders or has_binds or force_recreate or adopt else {"objects": []}
     apps = {each["name"] for each in plan["objects"] if each["kind"] == "app" and each["change"] != "delete"}
     report_plan(plan, report)
@@ -78,7 +80,7 @@ def deploy_project(
     send = partial(_put, connection, project, report, prune=prune, pull=pull, adopt=adopt, source=source)
     submission = submit(project.name, send, mode, restart=restart)
     _note_differences(submission.response, report)
-    # A cluster that has recorded the deploy has restarted the services in the same commit.
+    # If the cluster recorded the deploy, it already restarted the services in the same commit.
     if restarted := _add_folder_changes(submission.response, copied, restart if submission.number is None else ()):
         own.ask(lambda client: _restart(client, restarted))
     return submission
@@ -94,7 +96,7 @@ def plan_project(
     build: bool | None,
     adopt: bool = False,
 ) -> dict[str, Any]:
-    """Return the answer that `deploy_project` would give, with the changed fields. Changes nothing."""
+    """Do a dry run of `deploy_project`, and return the response, including the fields that would change."""
     from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
 
     own, project = connection.in_namespace(project.name), add_folders(project)
@@ -119,16 +121,17 @@ async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
 def update_folders(
     connection: Connection, project: Project, choices: ConflictChoices, report: Report, *, dry_run: bool
 ) -> tuple[dict[str, str], set[str]]:
-    """Bring the project's files to their volumes.
+    """Sync the project's mounted folders to their volumes.
 
-    Returns the change of each such volume, and the services that need new containers for it.
+    Returns the change to each volume ("create" or "update"), and the services whose containers must be replaced as a
+    result.
     """
     from hivemind.deploying import folders
 
     folders.check_choices(project, choices)
     volumes = fetch_volumes(connection, project.name)
     homes = {each["name"]: folders.ALL_NODES if each["type"] == "folder" else each["node_id"] for each in volumes}
-    # The cluster does not manage the files of other types.
+    # The cluster does not manage the files in other types of volume.
     others = {volume["name"] for volume in volumes if volume["type"] not in ("local", "folder")}
     project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
     edits = connection.run(lambda client: folders.compare_folders(client, project, homes, choices, report))
@@ -142,8 +145,11 @@ def update_folders(
 
 
 def _add_folder_changes(answer: dict[str, Any], volumes: Mapping[str, str], restarted: Collection[str]) -> list[str]:
-    """Add changes of volumes to `answer`, and restarts of the apps in `restarted` that it leaves unchanged. Returns
-    the names of these apps."""
+    """Add the folder sync's effects to the deploy response `answer`, in place.
+
+    Volumes get their change from `volumes`. Otherwise unchanged apps in `restarted` are marked as restarted, and their
+    names are returned.
+    """
     names = []
     for change in answer["objects"]:
         if change["kind"] == "volume" and change["name"] in volumes:
@@ -167,10 +173,10 @@ def _put(
     source: dict[str, Any] | None = None,
 ) -> dict[str, Any]:
     body: dict[str, Any] = {"compose": project.deployed_document, "source": source, "dry_run": dry_run, **fields}
-    # The last stage repeats the first, which has looked up the tags and reported the warnings.
+    # The last stage repeats the first, which already resolved the tags and reported the warnings.
     if fields.get("stage") == "last":
         pull, report = False, ignore
-    # Released versions know neither null nor `pull`.
+    # Omit unset fields, because older versions reject both null and `pull`.
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     body |= {"adopt": True} if adopt else {}
@@ -183,7 +189,7 @@ def _put(
 
 
 def _note_differences(answer: dict[str, Any], report: Report) -> None:
-    """Report, for a new stack, the differences from docker compose that hold for every file."""
+    """On a stack's first deploy, tell the user how Hivemind generally differs from docker compose."""
     if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
         report(
             Notice(

@@ -1,4 +1,4 @@
-"""Reads a compose project with the local files that it mounts."""
+"""Read a compose project, together with the local files that it mounts."""
 
 from __future__ import annotations
 
@@ -36,12 +36,13 @@ if TYPE_CHECKING:
 
 
 class Application(Struct, frozen=True, kw_only=True):
-    """How to read the working directory if no compose file describes it.
+    """Options for building the working directory as an application, without a compose file.
 
     Attributes:
-        is_certain: whether to ignore compose files, as the caller has detected the format.
-        is_chosen: whether to ignore compose files, because the user has asked for a build.
-        flags: those with which the user would ask for it instead of the compose file; "" if there is no choice.
+        is_certain: ignore compose files, because the caller has already detected the format.
+        is_chosen: ignore compose files, because the user asked for a build.
+        flags: the flags to suggest for building the application instead of using the compose file, or "" if that is not
+            possible.
         may_replace: whether the build may replace a stack that was deployed from other files.
     """
 
@@ -68,13 +69,14 @@ def read_project(
     secret_values: Mapping[str, str] = {},
     application: Application = Application(),  # noqa: B008
 ) -> tuple[Project, dict[str, Any]]:
-    """Return the project with the contents of its local files, and its files as they are written.
+    """Load a compose project. Return it with its local files embedded, and its source files as written.
 
-    With `connection`, the files get the stack's variables, and mounted paths stay in the volumes that it has.
-    `check` gets the project and its folder
-    before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
-    `target` is a service whose profiles are chosen, too. `variables` are those of `environment` that stand in for a
-    missing ``.env`` like the stack's. `secret_values` are as for `load`. Raises InvalidInput.
+    With `connection`, the stack's variables are applied to the files, and mounted paths keep using the stack's existing
+    volumes. `check` is called with the project and its folder before mounted files are read, and returns the project to
+    use. `keyring` defaults to the SOPS keys in `environment`.
+
+    `target` names a service whose profiles are also activated. `variables` are the entries of `environment` that, like
+    the stack's variables, replace a missing ``.env``. For `secret_values`, see `load`. Raises InvalidInput.
     """
     from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError
@@ -95,7 +97,10 @@ def read_project(
         return contents[path]
 
     def read_for_detection(path: Path) -> bytes:
-        """Remembered files are stored with the stack, and the detector reads much of the source code."""
+        """Read a file for project detection, remembering only ``.env``.
+
+        Remembered files are stored with the stack, and detection reads much of the source code.
+        """
         return remembered(path) if path.name == ".env" else read_file(path)
 
     try:
@@ -119,7 +124,7 @@ def read_project(
             if not is_build:
                 require_application(here)
             if not application.is_certain:
-                # No file asks for the shell's variables, so they do not count.
+                # Ignore the shell's variables, because no compose file refers to them.
                 environment = variables = read_project_variables(here, env_files, remembered)
             chosen = [here / FILE_NAMES[0]]
             generated = generate(name, here, read_for_detection, inputs, variables, secret_values)
@@ -160,7 +165,8 @@ def read_project(
         project = check(add_decrypted(project, folder, contents, keyring), folder)
         if connection is not None and any(list_local_mounts(project, folder)):
             if ".." in chosen[0].parts and _mounts_node_paths(connection, project.name, folder):
-                # Earlier versions took the folder of `-f ../compose.yaml` for one of the nodes. The data is there.
+                # Older versions treated the folder of `-f ../compose.yaml` as a host path on the nodes, so the data is
+                # there.
                 folder = chosen[0].absolute().parent
             volumes = fetch_volumes(connection, project.name)
         are_folders = {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes}
@@ -170,7 +176,7 @@ def read_project(
         )
         project = replace(embedded, build_secrets=make_secret_readers(project, decrypt))
         if generated is not None:
-            # The stack's variables lack the URLs of added databases.
+            # Use `build_secrets`, because the stack's variables do not include the URLs of added databases.
             readers = {key: partial(str.encode, text) for key, text in inputs.build_secrets.items()}
             project = replace(project, build_secrets=readers, build_advice=advise_failed_build(project.name, generated))
         source = collect_sources(
@@ -184,7 +190,10 @@ def read_project(
 
 
 def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs) -> None:
-    """A lost compose file must not turn a stack into one service. Raises InvalidInput."""
+    """Raise InvalidInput if a generated project would replace a stack that was deployed from its own files.
+
+    This stops a missing compose file from reducing a stack to a single service.
+    """
     is_unknown = inputs.has_own_files is None
     if fetch_all_rows(connection.in_namespace(stack), "/apps", "apps") if is_unknown else inputs.has_own_files:
         raise InvalidInput(
@@ -197,7 +206,7 @@ def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs)
 
 
 def _mounts_node_paths(connection: Connection, stack: str, folder: Path) -> bool:
-    """Return whether a deployed service mounts a path of its node that is below `folder`."""
+    """Return whether a deployed service bind-mounts a host path under `folder`."""
     own = connection.in_namespace(stack)
 
     async def fetch_binds(client: AsyncRequests, names: Sequence[str]) -> list[dict[str, Any]]:

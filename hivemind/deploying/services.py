@@ -1,4 +1,4 @@
-"""Which services of a compose project are deployed, and with how many replicas. Pure."""
+"""Select the services of a compose project to deploy, and override their replica counts. Does no I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
-    """Return the project with only the services `names`, and `with_needed` those that they need.
+    """Return the project reduced to the services `names`, plus their dependencies if `with_needed` is set.
 
     Raises InvalidInput.
     """
@@ -31,7 +31,7 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
 
 
 def scale_services(project: Project, numbers: Sequence[str]) -> Project:
-    """Return the project with the replicas in `numbers`, each as ``web=3``. Raises InvalidInput."""
+    """Return the project with the replica counts in `numbers`, such as ``web=3``. Raises InvalidInput."""
     services = dict(project.document["services"])
     for text in numbers:
         name, _, number = text.partition("=")
@@ -44,7 +44,7 @@ def scale_services(project: Project, numbers: Sequence[str]) -> Project:
 
 
 def list_needed(services: Mapping[str, Any], names: Sequence[str]) -> Iterator[str]:
-    """Yield `names`, and all that these services depend on."""
+    """Yield the services `names` and their transitive dependencies."""
     left, seen = list(names), set[str]()
     while left:
         if (name := left.pop()) in seen or name not in services:

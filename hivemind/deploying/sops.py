@@ -1,7 +1,7 @@
-"""Decrypts the files that SOPS has encrypted with age: dotenv, YAML, JSON, and any other file as a whole.
+"""Decrypt files that SOPS encrypted with age: dotenv, YAML, JSON, and other files as a whole.
 
-Each value is sealed by AES-GCM with its path as associated data, under a key that age has sealed for each recipient. A
-sealed SHA-512 of all values in their order reveals a file that was edited or merged without SOPS.
+SOPS encrypts each value with AES-GCM, using the value's path as associated data. The data key is encrypted with age for
+each recipient. An encrypted SHA-512 of all values, in order, detects files that were edited or merged without SOPS.
 """
 
 from __future__ import annotations
@@ -29,21 +29,22 @@ _INI = re.compile(rb"^\[sops\]\s.*^mac *= *ENC\[AES256_GCM,", re.MULTILINE | re.
 _TREE = re.compile(rb"""^\s*"?mac"?: *"?ENC\[AES256_GCM,|"mac": ?"ENC\[AES256_GCM,""", re.MULTILINE)
 _AGE_KEY = re.compile(r"sops_age__list_([0-9]+)__map_(enc|recipient)")
 _ONLY_ENCRYPTED = bytes.fromhex("8a3fd2ad54ce66527b1034f3d147be0b0b975b3bf44f72c6fdadec8176f27d69")
-"""What the checksum begins with under `mac_only_encrypted`."""
+"""The bytes with which SOPS initialises the checksum if `mac_only_encrypted` is set."""
 
 
 class Undecryptable(Exception):
-    """The text says why, and quotes no value."""
+    """A file cannot be decrypted. The message gives the reason, and never includes a value."""
 
 
 class Keyring(Struct, frozen=True):
-    """The keys of a deploy.
+    """The age keys with which a deploy decrypts SOPS files, and a record of what was decrypted.
 
     Attributes:
-        read_keys: returns lines as age-keygen writes them, or "". It may raise OSError.
-        advice: how to give a key.
-        on_value: gets each decrypted text, so that logs can hide it.
-        decrypted: by file, the keys and values that `open` has decrypted so far. The key of a whole file is "".
+        read_keys: returns keys in age-keygen's format, one per line, or "". It may raise OSError.
+        advice: a hint for error messages on how to supply a key.
+        on_value: called with each decrypted string, so that logs can redact it.
+        decrypted: the (name, value) pairs that `open` has decrypted so far, by file. A file that was encrypted as a
+            whole has the name "".
     """
 
     read_keys: Callable[[], str]
@@ -53,7 +54,7 @@ class Keyring(Struct, frozen=True):
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str] = os.environ) -> Keyring:
-        """Return the keys that the variables of SOPS name."""
+        """Create a keyring from SOPS_AGE_KEY and SOPS_AGE_KEY_FILE."""
 
         def read_keys() -> str:
             file = environment.get(_FILE_VARIABLE)
@@ -63,7 +64,7 @@ class Keyring(Struct, frozen=True):
         return cls(read_keys, f"set {_FILE_VARIABLE} or {KEY_VARIABLE}")
 
     def open(self, path: Path, data: bytes) -> bytes:
-        """Return the contents `data` of the file `path`, decrypted if need be. Raises InvalidInput."""
+        """Return `data`, the contents of the file `path`, decrypted if SOPS encrypted it. Raises InvalidInput."""
         if b"ENC[AES256_GCM," not in data:
             return data
         try:
@@ -88,7 +89,7 @@ class Keyring(Struct, frozen=True):
         is_json = data.lstrip().startswith(b"{")
         documents = [json.loads(data)] if is_json else load_yaml(data)
         if not all(isinstance(each, dict) and "sops" in each for each in documents):
-            # Such a file only contains an encrypted one, as the values of a chart may.
+            # This file is not encrypted itself. It only embeds an encrypted file, as a chart's values may.
             return data
         [metadata, *_] = [each.pop("sops") for each in documents]
         cipher = self._unlock(metadata)
@@ -143,7 +144,10 @@ class Keyring(Struct, frozen=True):
 
 
 class _Cipher:
-    """Opens the values of one file, in their order. Its methods raise Undecryptable, and ValueError for damage."""
+    """Decrypts the values of one file, in order, while computing its checksum.
+
+    Methods raise Undecryptable, or ValueError if the file is corrupt.
+    """
 
     def __init__(self, key: bytes, metadata: Mapping[str, Any], on_value: Callable[[str], object]) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -154,9 +158,9 @@ class _Cipher:
         self.opened: list[tuple[str, str]] = []
 
     def open_value(self, value: str, path: str) -> tuple[str, bytes] | None:
-        """Add a scalar to the checksum, and return its type and plaintext; None if it is not encrypted.
+        """Add a scalar to the checksum, and return its type and plaintext, or None if it is not encrypted.
 
-        `path` has the keys above it, each followed by a colon.
+        `path` is the sequence of keys that leads to it, each followed by a colon.
         """
         if (found := _VALUE.fullmatch(value)) is None:
             if self._sums_all:
@@ -173,7 +177,7 @@ class _Cipher:
         return kind, plain
 
     def open_bytes(self, value: str, path: str) -> bytes:
-        """Return the plaintext of a text that may be encrypted."""
+        """Return the plaintext of a string that may or may not be encrypted."""
         opened = self.open_value(value, path)
         return value.encode() if opened is None else opened[1]
 

@@ -1,7 +1,8 @@
-"""Rewrites the JSON and YAML documents of SOPS with their decrypted values, as ``sops decrypt`` does.
+"""Rewrite SOPS-encrypted JSON and YAML documents with their decrypted values, as ``sops decrypt`` does.
 
-Both work on the syntax tree. Loading a document into Python values would resolve merge keys, which are part of the
-authenticated paths, and change the spelling of numbers and timestamps. All functions raise ValueError for damage.
+Both formats are processed as syntax trees. Loading them into Python values would resolve merge keys, which are part of
+the authenticated paths, and would change the spelling of numbers and timestamps. All functions raise ValueError for
+corrupt input.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from consensus.encoding import bounded_yaml
 from consensus.model.expansion import TooLarge
 
 OpenValue = Callable[[str, str], tuple[str, bytes] | None]
-"""Takes a scalar's text and path. Returns its SOPS type and plaintext; None if it is not encrypted."""
+"""A callback that decrypts one scalar, given its text and path.
+
+It returns the SOPS type and the plaintext, or None if the scalar is not encrypted.
+"""
 _Loader: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 _TAG = "tag:yaml.org,2002:"
 _FLOAT = re.compile(r"-?[0-9]+(\.[0-9]+)?e[-+][0-9]+")
@@ -31,11 +35,11 @@ _JSON_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 
 
 class _Number(str):
-    """A JSON number as it is written."""
+    """A JSON number, kept in its original spelling."""
 
 
 def decrypt_json(data: bytes, open_value: OpenValue) -> bytes:
-    """Return the document without its metadata."""
+    """Return the decrypted JSON document, without its SOPS metadata."""
 
     def write(value: Any, path: str, indent: str) -> str:
         inner = indent + "\t"
@@ -60,7 +64,7 @@ def decrypt_json(data: bytes, open_value: OpenValue) -> bytes:
 
 
 def load_yaml(data: bytes) -> list[Any]:
-    """Return the documents that are not empty, with every scalar as text."""
+    """Parse the non-empty YAML documents, keeping every scalar as a string."""
     try:
         return [each for each in bounded_yaml.load_all(data, _Loader) if each != ""]
     except (yaml.YAMLError, TooLarge) as error:
@@ -68,7 +72,10 @@ def load_yaml(data: bytes) -> list[Any]:
 
 
 def decrypt_yaml(data: bytes, open_value: OpenValue) -> bytes:
-    """Return the documents without their metadata and comments. `load_yaml` must have accepted them."""
+    """Return the decrypted YAML documents, without SOPS metadata and comments.
+
+    The caller must first validate `data` with `load_yaml`.
+    """
 
     def convert(node: Any, path: str) -> yaml.Node | None:
         if isinstance(node, yaml.MappingNode):
@@ -95,7 +102,7 @@ def decrypt_yaml(data: bytes, open_value: OpenValue) -> bytes:
 
 
 def _make_scalar(kind: str, plain: bytes) -> yaml.ScalarNode | None:
-    """Return the node of a decrypted value; None for a comment."""
+    """Return the YAML node for a decrypted value, or None for a comment."""
     if kind == "comment":
         return None
     try:
@@ -118,7 +125,7 @@ def _quote(text: str) -> str:
 
 
 def _spell_as_go(literal: str) -> str:
-    """Return an unquoted scalar as the checksum has it."""
+    """Return an unquoted scalar in the spelling that SOPS uses for its checksum."""
     if _FLOAT.fullmatch(literal):
         return format(Decimal(repr(float(literal))).normalize(), "f")
     return _GO_SPELLINGS.get(literal, literal)

@@ -1,4 +1,4 @@
-"""A stack deploy as the API reports it, with the fields that a client acts on."""
+"""The client's model of a stack deploy's status, limited to the API fields that the client uses."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class ServiceProgress(Struct, frozen=True, kw_only=True):
 
 
 class FailedReplica(Struct, frozen=True, kw_only=True):
-    """A container that has failed. `logs` has its last lines."""
+    """A failed container. `logs` holds its last log lines."""
 
     container_id: str
     node_id: str
@@ -97,10 +97,10 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
 
     @property
     def paused(self) -> list[ServiceProgress]:
-        """The services whose rollouts wait for a user."""
+        """The services whose rollouts are paused until a user acts."""
         return [each for each in self.services if each.state == "paused"]
 
 
 def make_deploys_path(stack: str, number: int | None = None) -> str:
-    """Return the path of a stack's deploys, or of one of them."""
+    """Return the API path of a stack's deploys, or of the deploy `number`."""
     return f"/stacks/{path_part(stack)}/deploys" + ("" if number is None else f"/{number}")

@@ -1,4 +1,4 @@
-"""What a client fetches from the cluster before it reads a stack's files."""
+"""Fetch the variables and build settings that a client needs from the cluster to read a stack's files."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from hivemind.deploying.connection import Connection
 
 
 class StackInputs(Struct, frozen=True):
-    """The response of ``GET /stacks/NAME/variables``. `has_own_files` is None if the cluster does not say."""
+    """The response of ``GET /stacks/NAME/variables``.
+
+    `has_own_files` is None if the cluster does not report it.
+    """
 
     variables: dict[str, str] = {}
     base_images: BuildSettings = BuildSettings()
@@ -25,7 +28,10 @@ class StackInputs(Struct, frozen=True):
 
 
 def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:
-    """`variables` include those of added databases. Secret ones are references. Raises ClientError."""
+    """Fetch a stack's variables and build settings. Raises ClientError.
+
+    The variables include those of the stack's added databases. Secret variables are returned as references.
+    """
     try:
         answer = connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}/variables"))
     except ApiError as error:

@@ -1,4 +1,4 @@
-"""Submits a stack deploy in one request. The cluster then finishes it or rolls it back."""
+"""Submit a stack deploy in one request. The cluster then completes it or rolls it back."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from hivemind.deploying.older_nodes import lacks_stack_deploys
 
 Response = dict[str, Any]
 Send = Callable[[dict[str, Any]], Response]
-"""Sends the request of a deploy with these further fields. Raises ClientError."""
+"""A function that sends the deploy request with the given extra fields. Raises ClientError."""
 
 
 class DeployMode(Struct, frozen=True, kw_only=True):
     """How a deploy is applied.
 
     Attributes:
-        atomic: whether old services stay until the new ones serve, and a failure rolls the stack back. Otherwise all
-            changes are applied at once.
-        watched: whether the caller waits for the result. Below feature level 6, only then can a deploy be atomic.
-        timeout_s: how long the user is prepared to wait for a service. It extends the default progress deadline.
+        atomic: whether old services keep running until the new ones serve, and a failure rolls the stack back.
+            Otherwise all changes are applied at once.
+        watched: whether the caller waits for the result. Below feature level 6, an atomic deploy requires this.
+        timeout_s: how long the user is willing to wait for a service. It extends the default progress deadline.
     """
 
     atomic: bool = True
@@ -41,8 +41,8 @@ class Submission(Struct, frozen=True):
     """A deploy that the cluster has accepted.
 
     Attributes:
-        response: as the API has sent it.
-        finish: below feature level 6, sends the last stage.
+        response: the API's response, unmodified.
+        finish: a function that sends the deploy's last stage. It is set only below feature level 6.
     """
 
     stack: str
@@ -51,17 +51,17 @@ class Submission(Struct, frozen=True):
 
     @property
     def number(self) -> int | None:
-        """The number of the deploy; None below feature level 6, or if there was nothing to do."""
+        """The deploy's number, or None below feature level 6 or if there was nothing to do."""
         number: int | None = self.response.get("deploy")
         return number
 
     def list_kept_edits(self) -> list[str]:
-        """Return a warning for each volume whose edits a rollback does not undo."""
+        """Return a warning for each volume whose edits a rollback would not undo."""
         volumes = (each for each in self.response["objects"] if (each["kind"], each["change"]) == ("volume", "update"))
         return [f"volume {each['name']} keeps the files and settings that this deploy has given it" for each in volumes]
 
     def merge_deferred(self) -> Response:
-        """Return the response with the deferred changes among its objects."""
+        """Return the response with its `deferred` changes merged into `objects`."""
         if not self.response.get("deferred"):
             return self.response
         objects = {(each["kind"], each["name"]): each for each in self.response["objects"]}
@@ -74,11 +74,11 @@ class Submission(Struct, frozen=True):
 def submit(
     stack: str, send: Send, mode: DeployMode, *, restart: Sequence[str] = (), has_stages: bool = True
 ) -> Submission:
-    """Submit a deploy. Raises ClientError, and DeployError if the cluster is too old for `mode`.
+    """Submit a deploy. Raises ClientError, or DeployError if the cluster is too old for `mode`.
 
     Args:
-        restart: the services that get new containers even if they are unchanged. Older clusters do not restart them.
-        has_stages: whether the request takes the field `stage`, which older clusters need in place of `atomic`.
+        restart: the services whose containers are replaced even if unchanged. Older clusters do not restart them.
+        has_stages: whether the request supports the field `stage`, which older clusters need instead of `atomic`.
     """
     fields: dict[str, Any] = {"restart": list(restart)} if restart else {}
     if mode.atomic:

@@ -1,4 +1,4 @@
-"""Watches a stack deploy. Watching changes nothing, so any client can stop and resume it."""
+"""Watch the progress of a stack deploy. Watching is read-only, so any client can stop and resume it."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from hivemind.client import Client
 
 _POLL_S = 20.0
-"""How long a node may hold a request. It is shorter than the client's timeout for a response."""
+"""The long-poll timeout. It is shorter than the client's response timeout."""
 _PAUSE_S = 0.1
-"""Limits the requests for a large stack, whose progress changes all the time."""
+"""The pause between polls. It limits the request rate for a large stack, whose progress changes constantly."""
 _RETRY_S = 1.0
 _FIRST_RESPONSE_S = 10.0
-"""Even a timeout of 0 shows the present state."""
+"""The minimum wait for the first response, so that even a timeout of 0 shows the current state."""
 
 
 async def watch_deploy(
@@ -35,13 +35,15 @@ async def watch_deploy(
     report: Report,
     timeout_s: float = math.inf,
 ) -> StackDeploy:
-    """Return the deploy when it has ended, when one of its rollouts is paused, or after `timeout_s` without progress.
+    """Wait until the deploy ends, a rollout is paused, or `timeout_s` passes without progress.
 
-    Progress is a new stage, or a service or replica that becomes ready for the first time in a stage. Outages of any
-    length are waited out.
+    Return the deploy.
+
+    Progress means a new stage, or a service or replica becoming ready for the first time in a stage. Requests are
+    retried during outages for as long as the timeout allows.
 
     Raises:
-        ClientError: the cluster refuses the request, or is unavailable when the time is up.
+        ClientError: the cluster rejects the request, or is unavailable when the timeout expires.
     """
     path, milestones = make_deploys_path(stack, number), set[tuple[object, ...]]()
     last: Response | None = None
@@ -79,7 +81,7 @@ async def watch_deploy(
 
 
 async def _poll(client: Client, path: str, last: Response | None) -> Response | None:
-    """Return the deploy as soon as it differs from `last`; None if it has not changed for a while."""
+    """Long-poll for a response that differs from `last`. Return None if nothing changes within `_POLL_S`."""
     if last is None or last.etag is None:
         return await client.request("GET", path)
     query = {"wait": str(last.index or 0), "timeout": f"{_POLL_S:g}s"}
@@ -97,11 +99,14 @@ def _is_temporary(client: Client, error: ApiError | ServerUnreachable) -> bool:
     # After a failover, the next node may not have the deploy yet.
     index, known = read_index(error.headers), 0 if client.continuity is None else client.continuity.index
     is_behind = error.stale or (index is not None and index < known)
-    # A node that is going down may answer with any server error.
+    # A node that is shutting down may return any server error.
     return error.status in RETRYABLE or error.status >= 500 or is_behind
 
 
 def _list_milestones(deploy: StackDeploy) -> set[tuple[object, ...]]:
-    """A replica that crashes and returns repeats its milestones, so it does not extend the wait."""
+    """Return the progress markers that the deploy currently shows. Only a new marker extends the timeout.
+
+    A replica that crashes and recovers repeats earlier markers, so it does not count as progress.
+    """
     services = {(deploy.status, each.kind, each.name, each.state, each.ready) for each in deploy.services}
     return {(deploy.status, deploy.adoption), *services}

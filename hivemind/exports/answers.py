@@ -1,7 +1,7 @@
-"""What the answers of HTTP targets mean for the items of a request. Pure.
+"""Classify the HTTP responses of log and trace export targets as success, retry or drop. Does no I/O.
 
-Items are given up only for an error in the items themselves. An error of the login, the URL or the target's state would
-hit all later items too, so the items wait until it is corrected.
+Items are dropped only if the error lies in the items themselves. A problem with the credentials, the URL or the
+target's state would affect all later items too, so the items are retried until it is fixed.
 
 Sources: "Failures" of OTLP/HTTP and the Collector's `receiver/otlpreceiver`; Loki's `pkg/distributor` and
 `pkg/ingester/stream.go`.
@@ -21,28 +21,31 @@ from runtime.request_errors import parse_retry_after_s
 
 PROTOBUF = "application/x-protobuf"
 FINAL = frozenset({400, 422})
-"""The statuses for items that no repetition improves."""
+"""The statuses that reject items permanently, so that a retry is pointless."""
 FINAL_IN_OTLP = FINAL | {500}
-"""The Collector answers permanent errors with 500, and temporary ones with 503."""
+"""The same for OTLP.
+
+The OpenTelemetry Collector returns 500 for permanent errors and 503 for temporary ones.
+"""
 _LOKI_BLOCKED = 260
 _LONGEST_PAUSE_S = 60.0
 _REASON_LENGTH = 300
 _READ_BYTES = 65536
 _TOO_LARGE = re.compile("message larger than max|request body too large")
-"""The limits of gRPC and of Go's HTTP server, which Loki and the Collector report with other statuses than 413."""
+"""Matches the size errors of gRPC and Go's HTTP server, which Loki and the Collector do not report as 413."""
 _WANTS_TLS = re.compile("HTTP request (was sent )?to (an )?HTTPS")
-"""The 400 of nginx and of Go's HTTP server."""
+"""Matches the 400 error of nginx and Go's HTTP server for plain HTTP sent to an HTTPS port."""
 _LOKI_RATE = re.compile(r"\(limit: (\d+) bytes/sec\) while attempting to ingest '\d+' lines totaling '(\d+)' bytes")
 _LOKI_GROUP = re.compile(r"(?:(\d+) errors like: )?(?:entry for stream .* has timestamp too|[Mm]ax entry size)")
 _LOKI_IGNORED = re.compile(r"total ignored: (\d+) out of")
 
 
 def check_answer(name: str, answer: httpx2.Response, final: Collection[int] = FINAL) -> None:
-    """Raise TargetAway or TargetRefuses unless `answer` is a success.
+    """Raise TargetAway (retry later) or TargetRefuses (drop the items) unless the response is a success.
 
     Args:
-        name: the target's name in errors.
-        final: the statuses with which this target refuses items for good.
+        name: the target's name, for error messages.
+        final: the statuses with which this target rejects items permanently.
     """
     if answer.is_success:
         return
@@ -57,7 +60,7 @@ def check_answer(name: str, answer: httpx2.Response, final: Collection[int] = FI
 
 
 def check_export(name: str, answer: httpx2.Response, final: Collection[int]) -> None:
-    """Raise as `check_answer` does, and also for a success that means that nothing was stored."""
+    """Raise the same errors as `check_answer`, and also for a 2xx response that means nothing was stored."""
     check_answer(name, answer, final)
     if answer.status_code == _LOKI_BLOCKED:
         raise TargetRefuses(explain_answer(name, answer))
@@ -66,12 +69,15 @@ def check_export(name: str, answer: httpx2.Response, final: Collection[int]) -> 
 
 
 def explain_answer(name: str, answer: httpx2.Response) -> str:
-    """Return one printable line with the status and the reason of `answer`."""
+    """Return one printable line with the response's status and error message."""
     return f"{name} responded with {answer.status_code}: {_read_reason(answer) or answer.reason_phrase}"
 
 
 def read_partial_success(answer: httpx2.Response) -> Refused:
-    """Return what a receiver of OTLP has refused of a request that succeeded. Others take a request whole."""
+    """Return the items that an OTLP receiver rejected in a partially successful request.
+
+    Other targets accept a request as a whole, so the result is empty for them.
+    """
     if _get_media_type(answer) != PROTOBUF:
         return Refused()
     try:
@@ -83,18 +89,20 @@ def read_partial_success(answer: httpx2.Response) -> Refused:
 
 
 def exceeds_loki_rate(answer: httpx2.Response) -> bool:
-    """Return whether a request was larger than Loki's limit for a second.
+    """Return whether Loki rejected a request that was larger than its per-second ingestion limit.
 
-    A request above Loki's burst size gets 429 however long it waits, and the answer does not name that size.
+    A request above Loki's burst size always gets a 429, however long the client waits, and the response does not state
+    that size.
     """
     found = _LOKI_RATE.search(answer.text) if answer.status_code == 429 else None
     return found is not None and int(found[2]) > int(found[1]) > 0
 
 
 def count_loki_refusals(text: str, streams: int) -> int | None:
-    """Return how many lines Loki's 400 refuses of a request with that many streams; None if it does not say.
+    """Return how many lines Loki's 400 response `text` rejects, or None if that cannot be determined.
 
-    The distributor lists all invalid lines. An ingester reports only one stream, and an error in labels has no count.
+    `streams` is the number of streams in the request. Loki's distributor lists all invalid lines, but an ingester
+    reports only one stream, and a label error has no count.
     """
     if ignored := _LOKI_IGNORED.search(text):
         return int(ignored[1]) if streams == 1 else None
@@ -113,13 +121,13 @@ def _get_media_type(answer: httpx2.Response) -> str:
 
 
 def _read_reason(answer: httpx2.Response) -> str:
-    """Return the message in a body of protobuf (google.rpc.Status), JSON, HTML or plain text."""
+    """Extract the error message from a protobuf (google.rpc.Status), JSON, HTML or plain-text body."""
     body, kind = answer.content[:_READ_BYTES], _get_media_type(answer)
     if kind == PROTOBUF:
         try:
             return shorten(str(protobuf.fields(body).get(2, b""), "utf-8", "replace"))
         except (TypeError, ValueError):
-            pass  # A proxy's text may keep the type of the request.
+            pass  # A proxy may send plain text with the request's content type.
     text = body.decode("utf-8", "replace")
     if kind == "text/html" and (title := re.search("<title>([^<]*)", text, re.IGNORECASE)):
         return shorten(title[1])

@@ -1,8 +1,8 @@
-"""Sends the audit log to the target of the logs, as one line of JSON for each record.
+"""Export the audit log to the log export target, as one JSON line per record.
 
-Every node has all records, so only the leader sends them. It stores in the replicated state how far the target has
-them, and the next leader goes on from there. A leader that ends between sending and storing leaves one batch to be sent
-again; the lines then have the same ids.
+Every node has all records, so only the leader sends them. It stores the export position in the replicated state, and
+the next leader resumes from there. If a leader fails between sending and storing, one batch is sent again, with the
+same line IDs.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ from runtime.container_access import LogLine
 
 BATCH = 500
 GATHER_S = 1.0
-"""The shortest time between two batches that are not full: each costs an entry of the cluster's log."""
+"""The minimum interval between partial batches, because each batch costs a Raft log entry."""
 _ORIGIN = LogOrigin(node="cluster", container="hivemind-audit", id="hivemind-audit", level="info")
-"""The same at every leader, so that targets recognise a repeated line."""
+"""The origin of audit lines. It is the same on every leader, so that targets can detect duplicates."""
 WhileLeading = Callable[[Callable[[int], Awaitable[None]]], Awaitable[None]]
-"""Runs its argument in each term in which this node leads, after the replica has caught up."""
+"""A function that runs its argument in every term in which this node leads, once its state has caught up."""
 
 
 class AuditExport:
-    """Sends the records that the target lacks."""
+    """Sends the audit records that have not been exported yet."""
 
     def __init__(self, fsm: StateMachine, proposer: Proposer, while_leading: WhileLeading) -> None:
         self._fsm = fsm
@@ -42,7 +42,7 @@ class AuditExport:
         self.while_leading = while_leading
 
     async def send(self, courier: Courier, delivery: Delivery, begin_s: float) -> None:
-        """Send the records from `begin_s` (Unix time) on, until cancelled."""
+        """Export the records from the Unix time `begin_s` onwards, until cancelled."""
         while self._fsm.state.feature_level < EXPORTED_AUDIT:
             await self._fsm.watch.wait_past(self._fsm.watch.index)
         mark = self._fsm.state.export_marks.get(AUDIT_EXPORT)
@@ -52,7 +52,7 @@ class AuditExport:
             while self._fsm.state.next_audit_number <= last + 1:
                 await self._fsm.watch.wait_past(self._fsm.watch.index)
             state = self._fsm.state
-            # The kept records have consecutive numbers.
+            # The retained records are numbered consecutively.
             first = max(last + 1, state.next_audit_number - len(state.audit))
             if is_resumed and first > last + 1:
                 delivery.drop(first - last - 1, "the audit log dropped records before they were sent")
@@ -69,6 +69,9 @@ class AuditExport:
 
 
 def _make_part(record: AuditRecord) -> LogPart:
-    """The position gives the line the record's number, from which its id at the target is made."""
+    """Wrap an audit record as a log line.
+
+    Its position encodes the record number, which determines the line's ID.
+    """
     line = LogLine("stdout", record.time_s, msgspec.json.encode(audit_item(record)))
     return LogPart(_ORIGIN, Position(record.time_s, record.number - 1), [line])

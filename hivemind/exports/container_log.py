@@ -1,4 +1,4 @@
-"""The log of one container, read from where the target has it."""
+"""Read one container's log for export, resuming after the last line that the target received."""
 
 from __future__ import annotations
 
@@ -13,16 +13,21 @@ from runtime.gateway.local import NodeContainers
 from runtime.gateway.logs import LogRequest
 
 PATIENCE_S = 1.0
-"""How long lines may wait for room. After that the log is closed, so that the engine does not wait, too."""
+"""How long to wait for space in the export buffer.
+
+Then the log stream is closed, so that the engine is not blocked.
+"""
 _ROUNDING_S = 1e-5
-"""Floats have the engines' nanoseconds only to a quarter of a microsecond."""
+"""A rounding margin: a float holds the engine's nanosecond timestamps only to a quarter of a microsecond."""
 
 
 class ContainerLog:
-    """`begin_s`: lines from before this time are left out if the target has none yet.
+    """Feeds one container's log to the log shipper.
+
+    If nothing has been exported for the container yet, lines from before `begin_s` are skipped.
 
     Attributes:
-        behind: whether there was no room, so that the rest of the log is still with the engine.
+        behind: whether the export buffer was full, so that unread lines remain in the engine's log.
     """
 
     def __init__(
@@ -36,14 +41,14 @@ class ContainerLog:
         self.behind = False
 
     async def read(self) -> None:
-        """Hand over the log until it ends. Raises GatewayError."""
+        """Forward the log to the shipper until it ends. Raises GatewayError."""
         while not await self._read_on():
             self.behind = True
             await self._courier.room()
         self.behind = False
 
     async def _read_on(self) -> bool:
-        """Whether the log has ended. Otherwise there was no room."""
+        """Forward lines from the current position. Return True if the log ended, or False if the buffer was full."""
         resumed = Resumed(self._position)
         since_s = self._position.time_s - _ROUNDING_S
         async with self._containers.logs(LogRequest(task_id=self._origin.id, since_s=since_s, follow=True)) as batches:

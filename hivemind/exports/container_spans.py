@@ -1,6 +1,7 @@
-"""Spans of the containers that a traced request starts on this node: from their creation until they serve.
+"""Create trace spans for the containers that a traced API request starts on this node.
 
-Every node sees the request's log entry with the id of its span. So nothing more is stored for it in the cluster.
+A span lasts from the container's creation until it serves. Every node sees the request's span ID in its Raft log entry,
+so no extra cluster state is needed.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from hivemind.exports.spans import Span, SpanId
 from runtime.supervision.containment import contained
 
 TRACED_S = 600.0
-"""How long after a request new containers of its apps belong to its trace."""
+"""How long after a request the new containers of its apps are attributed to its trace."""
 CLOCKS_S = 60.0
-"""How far the clocks of the nodes may differ."""
+"""The tolerated clock skew between nodes."""
 MOST_SLOTS = 20
-"""Only the first replicas of an app are traced."""
+"""The highest replica slot that is traced."""
 PHASES = ("place", "pull", "start", "become healthy")
 
 
@@ -30,7 +31,7 @@ class _Request(Struct, frozen=True):
 
 
 class _Container(Struct):
-    """`ends_s`: when each phase ended, as far as they did."""
+    """A traced container that is starting. `ends_s` holds the end times of the phases completed so far."""
 
     request: _Request
     task: Task
@@ -38,12 +39,12 @@ class _Container(Struct):
 
 
 class ContainerSpans:
-    """Makes spans for the starts of this node's containers.
+    """Creates spans for the startup of this node's containers.
 
     Args:
-        enabled: whether there is a target for spans.
-        keep: takes finished spans.
-        now_s: Unix time.
+        enabled: returns whether trace export is configured.
+        keep: called with each finished span.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -64,12 +65,12 @@ class ContainerSpans:
         self._now_s = now_s
         self._requests: dict[str, _Request] = {}
         self._containers: dict[str, _Container] = {}
-        # An error in a listener would stop the state machine.
+        # Catch errors, because an exception in a listener would stop the state machine.
         fsm.on_trace(contained("traces of containers")(self._traced))
         fsm.on_write(contained("traces of containers")(self._written))
 
     def _traced(self, span: str, rows: Written) -> None:
-        """Remembers the request for the apps that it changed."""
+        """Record a traced request against each app that it changed."""
         if not self._enabled():
             return
         state, now_s = self._fsm.state, self._now_s()
@@ -89,7 +90,7 @@ class ContainerSpans:
                     self._look(key)
 
     def _look(self, task_id: str) -> None:
-        """A task's row has changed: begin when it is placed on this node, and end when it goes."""
+        """Handle a change to a task: start tracing it once it is placed on this node, and stop when it is removed."""
         task, request = self._fsm.state.tasks.get(task_id), None
         if task is None or not task.wanted:
             self._containers.pop(task_id, None)
@@ -102,7 +103,7 @@ class ContainerSpans:
 
     @contained("traces of containers")
     def note(self, task_id: str, status: TaskStatus) -> None:
-        """The status of a container on this node has changed."""
+        """Record a status change of a container on this node, and emit its spans once it serves or has ended."""
         container = self._containers.get(task_id)
         if container is None:
             return
@@ -136,7 +137,7 @@ class ContainerSpans:
 
 
 def _phases_done(status: TaskStatus) -> int:
-    """How many of PHASES have ended."""
+    """Return how many of `PHASES` are complete."""
     if status.serves:
         return 4
     return 1 + (status.state >= TaskState.STARTING) + (status.state >= TaskState.RUNNING)

@@ -1,4 +1,4 @@
-"""Gathers the lines of all containers, and gives them to the target in batches, one after the other."""
+"""The log shipper: buffers all containers' log lines, and sends them to the target one batch at a time."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from hivemind.exports.log_lines import LogPart, size_of
 from hivemind.exports.log_targets import LogTarget
 
 WAITING_BYTES = 16 * 1024 * 1024
-"""The lines that wait in memory. All others wait in the files of the engine."""
+"""The capacity of the in-memory buffer. Further lines stay in the engine's log files."""
 BATCH_BYTES = 3 * 1024 * 1024
 GATHER_S = 0.2
-"""How long lines wait for others, so that few containers that write little do not cause a request for each line."""
+"""How long to wait for more lines before sending, so that a quiet log does not cause one request per line."""
 
 
 class _Waiting(Struct, frozen=True):
@@ -33,19 +33,20 @@ class Courier:
         self._delivery = delivery
         self._waiting: deque[_Waiting] = deque()
         self._size = 0
-        self._most_bytes = sys.maxsize  # that the target takes in a request
+        self._most_bytes = sys.maxsize  # the largest request that the target accepts
         self._arrived = trio.Event()
         self._left = trio.Event()
 
     async def room(self) -> None:
-        """Returns when there is room for a further part."""
+        """Wait until the buffer has free capacity."""
         while self._size >= WAITING_BYTES:
             await self._left.wait()
 
     async def give(self, part: LogPart, taken: Callable[[], None]) -> None:
-        """Hands over `part`, when there is room. `taken` is called when the target has it, or has refused it.
+        """Add `part` to the buffer, waiting for capacity if necessary.
 
-        If the call is cancelled, the part was not handed over.
+        `taken` is called once the target has accepted or permanently rejected the lines. If this call is cancelled, the
+        part was not added.
         """
         await self.room()
         size = size_of(part.lines)
@@ -54,7 +55,7 @@ class Courier:
         self._arrived.set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Send batches until cancelled."""
         while True:
             await self._arrived.wait()
             if self._size < BATCH_BYTES:
@@ -68,9 +69,9 @@ class Courier:
             self._left = trio.Event()
 
     async def deliver(self, parts: Sequence[LogPart]) -> None:
-        """Deliver `parts`, in smaller requests if the target has refused one of their size.
+        """Send `parts`, splitting them into smaller requests if the target rejects their size.
 
-        Each request is repeated by itself, so that the target does not get the earlier ones again.
+        Each request is retried separately, so that earlier requests are not sent again.
         """
         size, halves = sum(size_of(part.lines) for part in parts), _halves(parts)
         if halves is None or size <= self._most_bytes:
@@ -96,7 +97,7 @@ class Courier:
 
 
 def _halves(parts: Sequence[LogPart]) -> tuple[Sequence[LogPart], Sequence[LogPart]] | None:
-    """None for a single line."""
+    """Split `parts` into two halves. Return None if there is only a single line."""
     if len(parts) > 1:
         return parts[: len(parts) // 2], parts[len(parts) // 2 :]
     if len(parts[0].lines) > 1:

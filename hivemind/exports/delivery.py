@@ -1,4 +1,4 @@
-"""Gives items to another system, again and again until it takes them or refuses them for good."""
+"""Deliver exported logs or spans to a target, retrying until it accepts or permanently rejects them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LONGEST_PAUSE_S = 15.0
 
 
 class TargetAway(Exception):
-    """The target did not take the items now, but may later. `retry_after_s`: the pause that it asks for."""
+    """The target is temporarily unable to accept the items. `retry_after_s` is the delay that it requested."""
 
     def __init__(self, reason: str, retry_after_s: float = 0.0) -> None:
         super().__init__(reason)
@@ -28,27 +28,27 @@ class TargetAway(Exception):
 
 
 class TargetRefuses(Exception):
-    """The target will never take these items."""
+    """The target has permanently rejected the items."""
 
 
 class RequestTooLarge(TargetRefuses):
-    """The target may take the items in smaller requests."""
+    """The request was too large. The target may accept the same items in smaller requests."""
 
 
 class Refused(Struct, frozen=True):
-    """The items of a batch that the target will never take, with the reason for the first one."""
+    """The number of items in a batch that the target permanently rejected, and the reason for the first."""
 
     count: int = 0
     reason: str = ""
 
 
 class Delivery:
-    """The progress of an export to its target.
+    """Retries the requests of one export, and tracks its counters and errors.
 
     Attributes:
-        sent, dropped: how many items the target has taken, and how many were lost.
-        problem: why the last attempt failed; "" if it did not.
-        remark: why single items were refused; "" if none were.
+        sent, dropped: the number of items that the target accepted, and the number that were lost.
+        problem: why the last attempt failed, or "" if it succeeded.
+        remark: why individual items were rejected, or "" if none were.
     """
 
     def __init__(self, name: ExportName, rng: random.Random) -> None:
@@ -60,7 +60,11 @@ class Delivery:
         self.remark = ""
 
     def status(self, endpoint: str, *, stop: str = "") -> ExportStatus:
-        """`endpoint`: where the items go; "" if nowhere. `stop`: why the export does not act for its owner."""
+        """Return the export's status.
+
+        `endpoint` is the target's URL, or "" if the export is off. `stop` is the reason why the export is suspended
+        because of the user who owns it, if it is.
+        """
         remark = self.remark and f"some were refused: {self.remark}"
         return ExportStatus(
             name=self._name,
@@ -71,10 +75,10 @@ class Delivery:
         )
 
     async def insist(self, send: Callable[[], Awaitable[Refused]], count: int, *, divisible: bool = False) -> None:
-        """Call `send`, which sends `count` items, until the target has taken or refused them.
+        """Call `send`, which sends `count` items, until the target has accepted or permanently rejected them.
 
-        `send` raises TargetAway if it must be repeated, and TargetRefuses if all items are refused. If the
-        items are `divisible`, RequestTooLarge reaches the caller, and nothing is counted.
+        `send` raises TargetAway to request a retry, and TargetRefuses if all items are rejected. If `divisible` is set,
+        RequestTooLarge propagates so that the caller can split the batch, and nothing is counted.
         """
         pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=LONGEST_PAUSE_S)
         while True:
@@ -82,7 +86,7 @@ class Delivery:
                 refused = await send()
             except TargetAway as error:
                 self._failed(str(error))
-                # The nodes of a cluster must not come back at the same moment.
+                # Add jitter, so that the cluster's nodes do not all retry at the same moment.
                 await trio.sleep(max(error.retry_after_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
                 continue
             except TargetRefuses as error:
@@ -103,7 +107,7 @@ class Delivery:
             return
 
     def drop(self, count: int, reason: str) -> None:
-        """Count lost items."""
+        """Count items as lost, and report the reason as the export's current problem."""
         self.dropped += count
         self._failed(reason)
 

@@ -1,4 +1,4 @@
-"""Runs an export as the cluster's settings say, and again when they change."""
+"""Run a metrics, log or trace export with the cluster's settings, and restart it when they change."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ S = TypeVar("S")
 
 
 async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]) -> None:
-    """Call `act` with the settings that `read` returns. When they change, cancel it and call it again.
+    """Run `act` with the settings that `read` returns. When they change, cancel it and run it again.
 
-    After an error, `act` is called again with a pause; new settings are followed at once.
+    After an error, `act` is restarted with a delay. A settings change restarts it immediately.
     """
     while True:
         settings = read()
@@ -31,20 +31,21 @@ async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callabl
 async def follow_export(
     fsm: StateMachine, read: Callable[[], S], explain_stop: Callable[[], str], act: Callable[[S], Awaitable[None]]
 ) -> None:
-    """As `follow_settings`, but with a pause while `explain_stop` gives a reason."""
+    """Like `follow_settings`, but suspend the export while `explain_stop` returns a non-empty reason."""
 
     async def act_unless_stopped(seen: tuple[S, bool, object]) -> None:
         if not seen[1]:
             await act(seen[0])
 
-    # A target keeps its TLS context, so it must also be made again for other authorities.
+    # Also restart when the trusted CAs change, because a target keeps its TLS context.
     await follow_settings(
         fsm, lambda: (read(), bool(explain_stop()), fsm.state.settings.get(TRUSTED_CA)), act_unless_stopped
     )
 
 
 async def _changed(fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
-    """Returns when `read` returns something else than `settings`."""
+    """Wait until `read` returns something other than `settings`."""
     while read() == settings:
-        # An alert comes and goes when an export stops for its owner, and goes on.
+        # Watch alerts too: one is raised when an export is suspended because of its owner, and resolved when it
+        # resumes.
         await fsm.wait_for_change(settings=fsm.state.settings, ownerships=fsm.state.ownerships, alerts=fsm.state.alerts)

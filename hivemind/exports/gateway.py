@@ -1,4 +1,4 @@
-"""The exports of all nodes: their states, asked over the peer channel."""
+"""Query and test the metrics, log and trace exports of any node, over the peer channel."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from runtime.peers.nodes import NOTHING, Nodes, Service
 
 STATUS = Service("export.status", NOTHING, list[ExportStatus], timeout_s=5.0, envelope="")
 TEST_RECEIVER = Service("export.test_receiver", AlertReceiver, str, timeout_s=40.0, envelope="")
-"""Its timeout is longer than any receiver may take."""
+"""The peer service that tests an alert receiver. Its timeout is longer than that of any receiver."""
 
 
 class Export(Protocol):
@@ -19,21 +19,21 @@ class Export(Protocol):
 
 
 class Sender(Export, Protocol):
-    """An export that sends items itself."""
+    """An export that pushes items to a target, as opposed to being scraped."""
 
     async def test(self) -> str:
-        """Send an item now. Returns why the target did not take it; "" if it did."""
+        """Send a test item now. Return the error message, or "" if the target accepted it."""
         ...
 
 
 class Exports:
-    """The exports of all nodes.
+    """Gives the API access to the exports of all nodes.
 
     Args:
-        listeners: the exports of this node that others read.
-        senders: those that send, by name.
-        test_receiver: sends a test message to a receiver of alerts, and returns why that did not take it, or "".
-        leader: returns the id of the leader, which sends the alerts; None if there is none.
+        listeners: this node's pull-based exports, such as the metrics port.
+        senders: this node's push-based exports, by name.
+        test_receiver: sends a test message to an alert receiver, and returns the error message or "".
+        leader: returns the ID of the leader, which sends the alerts, or None if there is no leader.
     """
 
     def __init__(
@@ -53,19 +53,19 @@ class Exports:
         nodes.serve(TEST_RECEIVER, test_receiver)
 
     def here(self) -> list[ExportStatus]:
-        """The exports of this node."""
+        """Return the status of each of this node's exports."""
         return [export.status() for export in self._local]
 
     async def status(self, node_id: str) -> list[ExportStatus]:
-        """Return the exports of a node. Raises GatewayError."""
+        """Return the status of each export on the given node. Raises GatewayError."""
         return await self._nodes.call(node_id, STATUS, None)
 
     async def test(self, name: ExportName) -> str:
-        """Send an item from this node. Returns why the target did not take it; "" if it did."""
+        """Send a test item from this node. Return the error message, or "" if the target accepted it."""
         return await self._senders[name].test()
 
     async def test_receiver(self, receiver: AlertReceiver) -> str:
-        """Send a test message from the leader. Returns why the receiver did not take it; "" if it did.
+        """Send a test alert from the leader. Return the error message, or "" if the receiver accepted it.
 
         Raises GatewayError.
         """

@@ -1,4 +1,4 @@
-"""Sends exports by HTTP."""
+"""The authenticated HTTP client that sends exported logs and spans to their target."""
 
 from __future__ import annotations
 
@@ -15,15 +15,16 @@ from runtime.outgoing_tls import make_client_context
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 TIMEOUT = httpx2.Timeout(60.0, connect=10.0)
-"""Busy targets take long for a batch, and would get it again after a timeout."""
+"""A generous timeout: a busy target is slow to process a batch, and would receive it twice after a timeout."""
 
 
 class HttpTarget:
-    """A context manager: leaving it closes the connections.
+    """An HTTP client for one export endpoint. Use it as an async context manager, which closes its connections.
 
     Args:
-        login: returns the content of the secret with the login, or None. Raises LookupError if it is not available.
-        tenant_id: for the header X-Scope-OrgID; "" for none.
+        login: returns the content of the credentials secret, or None if there is none. Raises LookupError if the secret
+            is unavailable.
+        tenant_id: the value of the X-Scope-OrgID header, or "" to omit it.
     """
 
     def __init__(self, endpoint: str, login: Callable[[], bytes | None], tenant_id: str = "") -> None:
@@ -33,8 +34,8 @@ class HttpTarget:
         self._client: httpx2.AsyncClient | None = None
 
     async def __aenter__(self) -> HttpTarget:
-        # Unlike httpx2's own context, this one follows SSL_CERT_FILE and the machine's certificates. To read them takes
-        # 40 ms.
+        # Unlike httpx2's default context, this one honours SSL_CERT_FILE and the system's certificates. Loading them
+        # takes 40 ms.
         context = await trio.to_thread.run_sync(make_client_context)
         self._client = httpx2.AsyncClient(timeout=TIMEOUT, trust_env=False, verify=context)
         return self
@@ -46,7 +47,7 @@ class HttpTarget:
             await self._client.aclose()
 
     async def post(self, url: str, body: bytes, content_type: str) -> httpx2.Response:
-        """Return the answer, whatever its status. Raises TargetAway if there is none."""
+        """POST `body` and return the response, whatever its status. Raises TargetAway if there is no response."""
         assert self._client is not None, "the context was not entered"
         try:
             login = self._login()
@@ -61,7 +62,7 @@ class HttpTarget:
 
 
 async def fetch_answer(name: str, request: Awaitable[httpx2.Response]) -> httpx2.Response:
-    """Return the answer to `request`. Raises TargetAway if there is none; `name` is the target's name in that error."""
+    """Await `request` and return its response. If there is none, raise TargetAway with the target's `name`."""
     try:
         return await request
     except REQUEST_ERRORS as error:
@@ -69,13 +70,16 @@ async def fetch_answer(name: str, request: Awaitable[httpx2.Response]) -> httpx2
 
 
 def authorization(login: bytes) -> str:
-    """The header for a secret: `user:password`, a token, or a whole header such as `ApiKey …`. Raises TargetAway."""
+    """Build the Authorization header from a secret. Raises TargetAway if the secret is not valid in a header.
+
+    The secret may be `user:password`, a bearer token, or a complete header value such as `ApiKey …`.
+    """
     text = login.decode("utf-8", "replace").strip()
     is_header = " " in text.partition(":")[0]
     if ":" in text and not is_header:
         return f"Basic {base64.b64encode(text.encode()).decode()}"
     if not re.fullmatch(r"[\t -~]+", text):
-        # The HTTP client's own error would show the secret.
+        # Check here, because the HTTP client's own error would reveal the secret.
         raise TargetAway(
             "the secret with the credentials cannot be sent: a token or a header must be one line of ASCII"
         )

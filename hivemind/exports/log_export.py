@@ -1,8 +1,8 @@
-"""Sends the logs of this node's containers, and of its daemon, to the target that the settings `logging.*` name.
+"""Export the logs of this node's containers and daemon to the target named in the `logging.*` settings.
 
-The engine's own log files are the queue. While the target is away, or slower than the containers, their logs are not
-read, and each is read on later from where the target has it. So nothing is lost that the engine still has, memory is
-bounded, and a container never waits.
+The container engine's own log files serve as the queue. While the target is unreachable or too slow, reading pauses,
+and later resumes after the last delivered line. So no line is lost as long as the engine still has it, memory use is
+bounded, and containers are never blocked.
 """
 
 from __future__ import annotations
@@ -40,24 +40,24 @@ from runtime.supervision.restarts import keep_running
 log = structlog.get_logger()
 
 LOOK_S = 0.5
-"""The shortest time between two looks at the node's tasks."""
+"""The minimum interval between two scans of the node's tasks."""
 AGAIN_S = 5.0
-"""The pause after an error of the engine."""
+"""The delay before retrying after a container engine error."""
 GATHER_S = 1.0
 DAEMON = "hivemind"
 
 
 class DaemonLines(Protocol):
-    """The daemon's own log."""
+    """A buffer that captures the daemon's own log lines for export."""
 
     def open(self, level: str) -> None:
-        """Keep new lines from `level` on."""
+        """Start capturing lines at `level` and above."""
         ...
 
     def close(self) -> None: ...
 
     def take(self) -> list[tuple[str, LogLine]]:
-        """The new lines with their levels."""
+        """Remove and return the captured lines, each with its level."""
         ...
 
 
@@ -65,10 +65,10 @@ class LogExport:
     """Sends the logs of this node and its containers to the configured target.
 
     Args:
-        daemon: the daemon's own log.
-        login: returns the content of the secret of a name. Raises LookupError.
+        daemon: captures the daemon's own log.
+        login: returns the content of the named secret. Raises LookupError.
         folder: the data directory.
-        now_s: Unix time.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class LogExport:
         return explain_stop(self._fsm.state, "export", "logging", self._now_s())
 
     async def test(self) -> str:
-        """Send one line. Returns why the target did not take it; "" if it did."""
+        """Send a test line. Return the error message, or "" if the target accepted it."""
         settings = self._settings()
         origin = LogOrigin(node=self._node_id, container=DAEMON, id=f"{DAEMON}-test", level="info")
         line = LogLine("stderr", self._now_s(), b"This is a test of Hivemind's log export.")
@@ -119,13 +119,13 @@ class LogExport:
         return refused.reason
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Export logs until cancelled."""
         await trio.to_thread.run_sync(self._positions.load)
         await follow_export(self._fsm, self._settings, self._explain_stop, self._export)
 
     async def _export(self, settings: LoggingSettings) -> None:
         endpoint = self._fsm.state.settings.get("logging.endpoint")
-        if not settings.endpoint or endpoint is None:  # None: the export has ended since.
+        if not settings.endpoint or endpoint is None:  # None: the export was turned off in the meantime.
             self._positions.forget()
             return
         async with (
@@ -141,7 +141,10 @@ class LogExport:
             await self._follow_tasks(courier, nursery, endpoint.set_at_s)
 
     async def _send_audit(self, settings: LoggingSettings, begin_s: float, _term: int) -> None:
-        """Use a connection of its own, so that records wait for no container, and end with the leadership."""
+        """Export the audit log over a separate connection.
+
+        That way, audit records do not queue behind container logs, and sending stops when this node loses leadership.
+        """
         async with log_target(settings, lambda: self._secret(settings)) as target:
             await self._audit.send(Courier(target, self._delivery), self._delivery, begin_s)
 
@@ -157,7 +160,10 @@ class LogExport:
             self._daemon.close()
 
     async def _follow_tasks(self, courier: Courier, nursery: trio.Nursery, begin_s: float) -> None:
-        """`begin_s`: the beginning of the export."""
+        """Start a log reader for each container on this node as it appears.
+
+        `begin_s` is when the export was enabled.
+        """
         known: set[str] = set()
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
@@ -187,7 +193,7 @@ class LogExport:
         )
 
     async def _follow(self, task: Task, name: str, log_: ContainerLog) -> None:
-        """Reads the log of a container, and again after each restart."""
+        """Export a container's log, and resume after each restart of the container."""
         seen: Task | None = task
         while seen is not None:
             try:
@@ -202,7 +208,7 @@ class LogExport:
             seen = await self._next_run(seen, name)
 
     async def _next_run(self, seen: Task, name: str) -> Task | None:
-        """Waits until the task has changed since `seen`; None if the container does not start again."""
+        """Wait until the task differs from `seen`, and return it. Return None if the container will not run again."""
         while True:
             task = self._fsm.state.tasks.get(seen.id)
             if task is None or _status(task, name).final:

@@ -1,4 +1,4 @@
-"""The bodies of requests with logs, and the targets' answers. Pure.
+"""Encode log lines for each kind of export target, and parse Elasticsearch's responses. Does no I/O.
 
 Elasticsearch   https://www.elastic.co/docs/api/doc/elasticsearch/operation/operation-bulk
 Loki            https://grafana.com/docs/loki/latest/reference/loki-http-api/#ingest-logs
@@ -20,17 +20,20 @@ from hivemind.exports import protobuf
 from hivemind.exports.log_lines import LogOrigin, LogPart, nanoseconds
 
 LOKI_LINE_BYTES = 250_000
-"""Loki refuses longer lines by default (`max_line_size` of 256 KB)."""
+"""The maximum line size for Loki, which by default rejects lines over 256 KB (`max_line_size`)."""
 SYSLOG_BYTES = 8000
-"""rsyslog cuts messages of more than 8,096 bytes, with their header, and takes the rest for further messages."""
+"""The maximum syslog message size. rsyslog splits messages of more than 8,096 bytes, including the header."""
 _ENTERPRISE = 32473
-"""The number that RFC 5612 reserves for documentation. Hivemind has none of its own."""
+"""The private enterprise number that RFC 5612 reserves for documentation. Hivemind has none of its own."""
 _SEVERITIES = {"debug": (5, 7), "info": (9, 6), "warning": (13, 4), "error": (17, 3), "critical": (21, 2)}
-"""Level → severity in OTLP, severity in syslog."""
+"""Maps a log level to its (OTLP, syslog) severity."""
 
 
 def severity(origin: LogOrigin, stream: str) -> tuple[int, int]:
-    """In OTLP and in syslog. What containers write to standard error is often no error, so it counts as a notice."""
+    """Return a line's (OTLP, syslog) severity.
+
+    A container's stderr output counts only as a notice, because it is often not an error.
+    """
     return _SEVERITIES.get(origin.level, (9, 6) if stream == "stdout" else (10, 5))
 
 
@@ -40,7 +43,7 @@ _INDEX_ERRORS = re.compile(
     "index_closed_exception|invalid_index_name_exception|validation_exception"
     "|illegal_argument_exception: (no write index|pipeline with id|Validation Failed)"
 )
-"""Errors with status 400 that concern the index or the cluster, such as too many shards, and not the line."""
+"""Matches status 400 errors about the index or the cluster, such as too many shards, rather than a line."""
 
 
 class _Item(Struct, frozen=True):
@@ -54,9 +57,10 @@ class _BulkAnswer(Struct, frozen=True):
 
 
 class BulkResult(Struct, frozen=True):
-    """`repeat`: whether some items may be taken later. `refused`: how many never will be.
+    """The outcome of an Elasticsearch bulk request.
 
-    `reason` is the first one for a repetition, or else for a refusal.
+    `repeat` is True if some items should be retried. `refused` counts the permanently rejected items. `reason` is the
+    first retryable error, or else the first permanent error.
     """
 
     repeat: bool
@@ -65,7 +69,10 @@ class BulkResult(Struct, frozen=True):
 
 
 def bulk(parts: Sequence[LogPart], index: str) -> bytes:
-    """A body for ``_bulk``. The ids of the documents are the same at each repetition, so no line is stored twice."""
+    """Encode a body for Elasticsearch's ``_bulk`` API.
+
+    Document IDs are stable, so a retry stores no line twice.
+    """
     encode = msgspec.json.encode
     rows: list[bytes] = []
     for part in parts:
@@ -78,7 +85,8 @@ def bulk(parts: Sequence[LogPart], index: str) -> bytes:
         if origin.level:
             about["log"] = {"level": origin.level}
         for time_ns, number, line in part.numbered():
-            # Elasticsearch drops a line whose id another has, and Docker writes several lines in a microsecond.
+            # The ID needs the line number: Elasticsearch drops duplicate IDs, and Docker may write several lines per
+            # microsecond.
             id_ = f"{origin.id}-{time_ns}-{line.stream}-{number}"
             rows.append(encode({"create": {"_index": index, "_id": id_}}))
             text = line.text.decode("utf-8", "replace")
@@ -87,7 +95,7 @@ def bulk(parts: Sequence[LogPart], index: str) -> bytes:
 
 
 def bulk_result(body: bytes) -> BulkResult:
-    """Raises msgspec.DecodeError if the body is no answer of Elasticsearch."""
+    """Parse a ``_bulk`` response. Raises msgspec.DecodeError if the body is not from Elasticsearch."""
     answer = msgspec.json.decode(body, type=_BulkAnswer)
     if not answer.errors:
         return BulkResult(False, 0, "")
@@ -98,7 +106,10 @@ def bulk_result(body: bytes) -> BulkResult:
 
 
 def _is_final(item: _Item) -> bool:
-    """Return whether the error is in the line. A missing privilege or index, for example, comes for each line, too."""
+    """Return whether an item's error is caused by the line itself, so that a retry is pointless.
+
+    Other errors, such as a missing privilege or index, are also reported per line, but can be retried.
+    """
     if item.status == 400:
         return not _INDEX_ERRORS.match(_explain(item))
     # An ingest pipeline rejects a document with 500.
@@ -115,21 +126,21 @@ def _explain(item: _Item) -> str:
 
 
 class LokiStream(Struct, frozen=True):
-    """The labels of a stream, and its lines, each after its time in nanoseconds."""
+    """A Loki stream: its labels, and its (nanosecond timestamp, line) pairs."""
 
     stream: dict[str, str]
     values: list[tuple[str, str]]
 
 
 def list_loki_streams(parts: Sequence[LogPart], source: str) -> list[LokiStream]:
-    """Return a stream for each container and output. `source` is a label of all lines."""
+    """Group lines into one Loki stream per container and output stream. `source` is added as a label to all."""
     found: dict[tuple[LogOrigin, str], list[tuple[str, str]]] = {}
     for part in parts:
         for time_ns, number, line in part.numbered():
             values = found.setdefault((part.origin, line.stream), [])
-            # Loki measures a line after its invalid bytes were replaced.
+            # Loki measures a line's length after invalid bytes are replaced.
             pieces = _pieces(line.text.decode("utf-8", "replace").encode(), LOKI_LINE_BYTES)
-            # Lines of the same time keep their order.
+            # Offset equal timestamps by nanoseconds, to preserve the order of the lines.
             values += ((str(time_ns + min(at, 999)), piece.decode()) for at, piece in enumerate(pieces, number))
     return [LokiStream(_label(origin, stream, source), values) for (origin, stream), values in found.items()]
 
@@ -155,7 +166,7 @@ def encode_loki_push(streams: Sequence[LokiStream]) -> bytes:
 
 
 def otlp(parts: Sequence[LogPart], source: str) -> bytes:
-    """An ExportLogsServiceRequest."""
+    """Encode log lines as an OTLP ExportLogsServiceRequest."""
     return b"".join(protobuf.data(1, _resource_logs(part, source)) for part in parts)
 
 
@@ -187,7 +198,7 @@ def _resource_logs(part: LogPart, source: str) -> bytes:
 
 
 def syslog(parts: Sequence[LogPart], source: str) -> Iterator[bytes]:
-    """A message for each line, or several for a long one, without framing."""
+    """Yield an unframed syslog message for each line, or several for a long line."""
     for part in parts:
         origin = part.origin
         host, app, process = (_word(text) for text in (origin.node, origin.app or source, origin.container))
@@ -200,7 +211,7 @@ def syslog(parts: Sequence[LogPart], source: str) -> Iterator[bytes]:
 
 
 def _pieces(text: bytes, size: int) -> Iterator[bytes]:
-    """`text` in pieces of up to `size` bytes, which divide no character."""
+    """Split `text` into chunks of at most `size` bytes, without splitting a UTF-8 character."""
     while len(text) > size:
         end = next((end for end in range(size, size - 4, -1) if text[end] & 0xC0 != 0x80), size)
         yield text[:end]
@@ -209,12 +220,12 @@ def _pieces(text: bytes, size: int) -> Iterator[bytes]:
 
 
 def framed(messages: Iterator[bytes]) -> bytes:
-    """Messages for a stream, each after its length."""
+    """Join syslog messages for TCP or TLS, prefixing each with its length."""
     return b"".join(b"%d %s" % (len(message), message) for message in messages)
 
 
 def _word(text: str) -> str:
-    """A header field: printable ASCII without spaces."""
+    """Sanitise `text` for a syslog header field, which allows only printable ASCII without spaces."""
     return "".join(char if "!" <= char <= "~" else "_" for char in text)[:128] or "-"
 
 

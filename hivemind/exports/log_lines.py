@@ -1,4 +1,4 @@
-"""Lines of logs on their way to another system. Pure."""
+"""Data types for log export: batches of lines, their origin, and positions in a log. Does no I/O."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from runtime.engine.log_notices import missing_time
 
 
 class Position(Struct, frozen=True, array_like=True):
-    """How far a log was read: up to the `count`-th line of those with the time `time_s`."""
+    """A position in a log: just after the `count`-th line that has the timestamp `time_s`."""
 
     time_s: float
     count: int
 
     def after(self, lines: LogLines) -> Position:
-        """The position after `lines`, which follow this one."""
+        """Return the position after `lines`, which must directly follow this position."""
         last_s = lines[-1].timestamp_s
         same = 0
         for line in reversed(lines):
@@ -31,9 +31,10 @@ START = Position(0.0, 0)
 
 
 class Resumed:
-    """Leaves out the lines up to a position, at the beginning of a log that is read again from its time on.
+    """Skips the already exported lines when a log is reread from a position's timestamp.
 
-    If the last lines before the position are gone, others after them may be gone, too. A notice then takes their place.
+    If the lines at the position are no longer in the log, later lines may be missing too. A notice about the gap is
+    then inserted.
     """
 
     def __init__(self, position: Position) -> None:
@@ -57,12 +58,12 @@ class Resumed:
 
 
 class LogOrigin(Struct, frozen=True, kw_only=True):
-    """The container that wrote the lines.
+    """Identifies the container that wrote some log lines.
 
     Attributes:
-        container: its name; `hivemind` for the daemon's own log.
-        id: unique among all containers of the cluster.
-        level: of the daemon's log; "" for containers.
+        container: the container's name, or `hivemind` for the daemon's own log.
+        id: an ID that is unique among all containers of the cluster.
+        level: the log level for the daemon's own lines, or "" for containers.
     """
 
     node: str
@@ -74,21 +75,21 @@ class LogOrigin(Struct, frozen=True, kw_only=True):
 
 
 class LogPart(Struct, frozen=True):
-    """Successive lines of one container. `start`: the position before them."""
+    """Consecutive log lines from one container. `start` is the position just before the first line."""
 
     origin: LogOrigin
     start: Position
     lines: LogLines
 
     def halves(self) -> tuple[LogPart, LogPart]:
-        """For at least two lines."""
+        """Split into two halves. Requires at least two lines."""
         first, second = self.lines[: len(self.lines) // 2], self.lines[len(self.lines) // 2 :]
         return LogPart(self.origin, self.start, first), LogPart(self.origin, self.start.after(first), second)
 
     def numbered(self) -> Iterator[tuple[int, int, LogLine]]:
-        """Each line with its time in nanoseconds, and its number among the lines of the same time.
+        """Yield (timestamp in nanoseconds, number among lines with that timestamp, line) for each line.
 
-        Both are the same whenever the log is read, so they identify the line within its output.
+        The two numbers are the same every time the log is read, so they identify the line within its stream.
         """
         time_s, count = self.start.time_s, self.start.count
         for line in self.lines:
@@ -99,11 +100,14 @@ class LogPart(Struct, frozen=True):
 
 
 def nanoseconds(time_s: float) -> int:
-    """Convert Unix time in steps of 100 ns, so that different floats stay different: they are 119 ns apart or more."""
+    """Convert Unix seconds to nanoseconds, rounded to 100 ns.
+
+    Distinct floats stay distinct, because they are at least 119 ns apart.
+    """
     seconds, fraction = divmod(time_s, 1)
     return int(seconds) * 10**9 + round(fraction * 1e7) * 100
 
 
 def size_of(lines: LogLines) -> int:
-    """About how many bytes the lines take in memory."""
+    """Estimate the memory use of `lines`, in bytes."""
     return sum(len(line.text) for line in lines) + 200 * len(lines)

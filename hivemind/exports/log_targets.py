@@ -1,4 +1,4 @@
-"""Sends parts of logs to the kind of target that the URL names."""
+"""The log export targets (Elasticsearch, Loki, OTLP and syslog), chosen by the endpoint's URL."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ OTLP_PATH = "/v1/logs"
 
 class LogTarget(Protocol):
     async def send(self, parts: Sequence[LogPart]) -> Refused:
-        """Raises TargetAway, TargetRefuses."""
+        """Send log lines once, and return how many the target rejected. Raises TargetAway or TargetRefuses."""
         ...
 
 
 @asynccontextmanager
 async def log_target(settings: LoggingSettings, login: Callable[[], bytes | None]) -> AsyncIterator[LogTarget]:
-    """`login`: see HttpTarget."""
+    """Open the log target that matches the configured endpoint. For `login`, see HttpTarget."""
     endpoint, index = settings.endpoint, settings.index
     try:
         url = urlsplit(endpoint)
@@ -54,7 +54,10 @@ async def log_target(settings: LoggingSettings, login: Callable[[], bytes | None
 
 
 class Unusable:
-    """Stands for an endpoint that an earlier version has stored. Lines wait until it is corrected."""
+    """A placeholder target for an invalid endpoint that an older version stored.
+
+    Lines wait until it is corrected.
+    """
 
     def __init__(self, reason: str) -> None:
         self._reason = reason
@@ -73,7 +76,7 @@ class Elasticsearch:
     async def send(self, parts: Sequence[LogPart]) -> Refused:
         body = await trio.to_thread.run_sync(log_formats.bulk, parts, self._index)
         answer = await self._http.post(self._url, body, "application/x-ndjson")
-        # Errors in lines come in the items of a success, so any other status is about the URL or the server.
+        # Per-line errors arrive inside a successful response, so an error status is always about the URL or the server.
         answers.check_export(self._http.endpoint, answer, final=())
         try:
             result = await trio.to_thread.run_sync(log_formats.bulk_result, answer.content)
@@ -86,7 +89,7 @@ class Elasticsearch:
 
 
 class Loki:
-    """`source` is a label of all lines."""
+    """A log target for Loki's push API. `source` is added as a label to all lines."""
 
     def __init__(self, http: HttpTarget, source: str) -> None:
         self._http = http
@@ -97,9 +100,10 @@ class Loki:
         return await self._push(streams, divisible=sum(len(part.lines) for part in parts) > 1)
 
     async def _push(self, streams: Sequence[log_formats.LokiStream], *, divisible: bool = False) -> Refused:
-        """Send `streams`. With a 400, Loki has stored their valid lines.
+        """Push `streams` to Loki. After a 400 response, Loki has still stored the valid lines.
 
-        If they are not `divisible`, they wait at Loki's rate limit, whatever their size.
+        If the request exceeds Loki's rate limit and is `divisible`, raise RequestTooLarge. Otherwise it is retried,
+        whatever its size.
         """
         endpoint = self._http.endpoint
         body = await trio.to_thread.run_sync(log_formats.encode_loki_push, streams)
@@ -118,19 +122,19 @@ class Loki:
         return Refused()
 
     async def _count_refused(self, streams: Sequence[log_formats.LokiStream]) -> int:
-        """Send each stream again by itself, and add up the refused lines. Loki ignores those that it has already."""
+        """Count the rejected lines by resending each stream separately. Loki ignores lines that it already has."""
         count = 0
         for number, stream in enumerate(streams):
             try:
                 count += (await self._push([stream])).count
             except (TargetAway, TargetRefuses):
-                # Repeating the batch could meet a rate limit here each time. Unconfirmed lines count as lost.
+                # Do not retry the batch, which could hit a rate limit here every time. Count unconfirmed lines as lost.
                 return count + sum(len(each.values) for each in streams[number:])
         return count
 
 
 class OtlpReceiver:
-    """`source` is the name of the service in the daemon's own lines."""
+    """A log target for an OTLP/HTTP receiver. `source` is the service name for the daemon's own lines."""
 
     def __init__(self, http: HttpTarget, source: str) -> None:
         self._http = http

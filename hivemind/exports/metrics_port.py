@@ -1,4 +1,4 @@
-"""Serves the metrics at a port of their own, without a login, where the settings `metrics.*` ask for it."""
+"""Serve Prometheus metrics on a separate port, unauthenticated, if the `metrics.*` settings enable it."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ _TEXT = "text/plain; charset=utf-8"
 
 
 class MetricsPort:
-    """Serves this node's metrics on a port of their own.
+    """Serves this node's metrics on a separate port.
 
     Args:
-        render: returns the metrics of some groups in Prometheus' text format.
+        render: returns the given groups of metrics in the Prometheus text format.
         bind: the address to listen on.
     """
 
@@ -50,7 +50,7 @@ class MetricsPort:
         return ExportStatus(name="metrics", state="off")
 
     async def run(self) -> None:
-        """Until cancelled. While another program has the port, the daemon does without this one."""
+        """Serve metrics until cancelled. If another program has the port, keep retrying without failing the daemon."""
         await follow_settings(self._fsm, self._settings, self._serve)
 
     def _settings(self) -> MetricsSettings:

@@ -1,4 +1,4 @@
-"""How far the log of each container has reached the target, also after a restart of the daemon."""
+"""Persist how much of each container's log was exported, so that export resumes after a daemon restart."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from hivemind.exports.log_lines import Position
 log = structlog.get_logger()
 
 SAVE_S = 2.0
-"""How often positions are saved. After a crash, lines of this time may be sent again."""
+"""How often positions are saved. After a crash, the lines from this interval may be sent again."""
 
 
 class Positions:
-    """Positions by container id, in a file."""
+    """The export positions by container ID, backed by a file."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -27,7 +27,7 @@ class Positions:
         self._changed = False
 
     def load(self) -> None:
-        """Without a file, or with a damaged one, there are no positions."""
+        """Load the positions from the file. If it is missing or corrupt, start with none."""
         try:
             self._positions = msgspec.json.decode(self._path.read_bytes(), type=dict[str, Position])
         except FileNotFoundError:
@@ -50,12 +50,12 @@ class Positions:
         self._changed = self._changed or bool(gone)
 
     def forget(self) -> None:
-        """Delete the file: the next export begins anew."""
+        """Clear all positions and delete the file, so that the next export starts afresh."""
         self._positions, self._changed = {}, False
         self._path.unlink(missing_ok=True)
 
     async def run(self) -> None:
-        """Save changes until cancelled, and then once more."""
+        """Save changes periodically until cancelled, and once more on exit."""
         try:
             while True:
                 await trio.sleep(SAVE_S)

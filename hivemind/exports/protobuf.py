@@ -1,4 +1,7 @@
-"""The few kinds of protobuf fields that OTLP needs. The official library takes 20 MB and a third of a second."""
+"""A minimal protobuf encoder and decoder for OTLP.
+
+The official library would cost 20 MB and a third of a second.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from typing import Any
 
 
 def varint(number: int, value: int) -> bytes:
-    """A field of type uint64, enum or bool."""
+    """Encode a field of type uint64, enum or bool."""
     return _raw_varint(number << 3) + _raw_varint(value)
 
 
@@ -17,19 +20,19 @@ def fixed64(number: int, value: int) -> bytes:
 
 
 def data(number: int, value: bytes) -> bytes:
-    """A field of type bytes or string, or a message."""
+    """Encode a length-delimited field: bytes, a string or a nested message."""
     return _raw_varint(number << 3 | 2) + _raw_varint(len(value)) + value
 
 
 def attributes(number: int, values: Mapping[str, str | int]) -> bytes:
-    """A repeated field of OTLP's KeyValue. Empty texts are left out."""
+    """Encode a repeated field of OTLP KeyValue messages, omitting empty strings."""
     return b"".join(
         data(number, data(1, key.encode()) + data(2, any_value(value))) for key, value in values.items() if value != ""
     )
 
 
 def any_value(value: str | int) -> bytes:
-    """OTLP's AnyValue."""
+    """Encode an OTLP AnyValue."""
     return varint(3, value) if isinstance(value, int) else data(1, value.encode("utf-8", "replace"))
 
 
@@ -43,7 +46,10 @@ def _raw_varint(value: int) -> bytes:
 
 
 def fields(message: bytes) -> dict[int, Any]:
-    """The fields of types that are written here, except fixed64. Raises ValueError for an incomplete message."""
+    """Decode a message's varint and length-delimited fields, by field number.
+
+    Raises ValueError if it is truncated.
+    """
     data, found = iter(message), dict[int, Any]()
     try:
         for first in data:

@@ -1,4 +1,4 @@
-"""Spans, and the texts that name them between nodes. Pure."""
+"""Trace spans, and the string forms in which span IDs are propagated. Does no I/O."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _SAMPLED = 1
 
 
 class SpanId(Struct, frozen=True):
-    """`trace` has 16 bytes and `span` 8."""
+    """Identifies a span: a 16-byte `trace` ID and an 8-byte `span` ID."""
 
     trace: bytes
     span: bytes
 
     def __str__(self) -> str:
-        """As in log entries."""
+        """Return the string form that is stored in Raft log entries."""
         return f"{self.trace.hex()}-{self.span.hex()}"
 
     @classmethod
@@ -31,9 +31,9 @@ class Span(Struct, frozen=True, kw_only=True):
     """A timed step of a trace.
 
     Attributes:
-        parent: the span's id in the same trace; b"" for the first.
-        error: why it failed; "" if it did not.
-        is_request: whether it answers a client.
+        parent: the parent span's ID, or b"" for a root span.
+        error: the error message, or "" on success.
+        is_request: whether the span covers a client's request, which makes it a server span.
     """
 
     id: SpanId
@@ -47,7 +47,10 @@ class Span(Struct, frozen=True, kw_only=True):
 
 
 def read_traceparent(header: str | None) -> tuple[SpanId, bool] | None:
-    """The client's span, and whether it is sampled. None without a valid header."""
+    """Parse a W3C traceparent header into the client's span ID and its sampled flag.
+
+    Return None if it is invalid.
+    """
     match = None if header is None else _TRACEPARENT.fullmatch(header.strip())
     if match is None or match[1] == "0" * 32 or match[2] == "0" * 16:
         return None

@@ -1,7 +1,7 @@
-"""Sends logs to a syslog server, over UDP, TCP or TLS.
+"""Send logs to a syslog server, over UDP, TCP or TLS.
 
-Syslog has no answers. Over a stream, lines count as taken when the server's kernel has acknowledged them. Over UDP,
-they count as taken unless the server's machine reports that nothing listens.
+Syslog has no acknowledgements. Over TCP and TLS, lines count as delivered once the server's kernel has acknowledged
+them. Over UDP, they count as delivered unless ICMP reports that nothing is listening.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ from runtime.request_errors import describe_error
 PORT = 514
 TLS_PORT = 6514
 TIMEOUT_S = 15.0
-"""How long a connection may make no progress."""
+"""How long a connection may stall before it times out."""
 _PIECE_BYTES = 64 * 1024
 _POLL_S = 0.01
 _ICMP_WAIT_S = 0.05
-"""How long to wait for the report that no server has the UDP port."""
+"""How long to wait for an ICMP "port unreachable" error after sending over UDP."""
 
 
 class Syslog:
-    """A LogTarget. `source` is the name of the app in the daemon's own lines."""
+    """A `LogTarget` for a syslog server. `source` is the app name for the daemon's own lines."""
 
     def __init__(self, scheme: str, host: str, port: int | None, source: str) -> None:
         self._kind = scheme.partition("+")[2]
@@ -68,7 +68,7 @@ class Syslog:
 
     async def _send_datagrams(self, parts: Sequence[LogPart]) -> None:
         found = await trio.socket.getaddrinfo(self._host, self._port, type=socket.SOCK_DGRAM)
-        # The server of a name may listen only on IPv4 or only on IPv6.
+        # Try every address, because the server may listen only on IPv4 or only on IPv6.
         for family, _, _, _, address in found:
             try:
                 with trio.socket.socket(family, socket.SOCK_DGRAM) as sender:
@@ -91,14 +91,17 @@ class Syslog:
 
 
 class _Connection:
-    """A stream to the server, encrypted if there is a `context`."""
+    """A TCP connection to the syslog server, with TLS if `context` is given."""
 
     def __init__(self, tcp: trio.SocketStream, context: ssl.SSLContext | None, host: str) -> None:
         self._socket = tcp.socket
         self.stream: trio.abc.Stream = tcp if context is None else trio.SSLStream(tcp, context, server_hostname=host)
 
     def is_closed(self) -> bool:
-        """Return whether the server has ended the connection. The kernel would still accept data for it."""
+        """Return whether the server has closed the connection.
+
+        A write would not reveal this: the kernel accepts it.
+        """
         poll = select.poll()
         poll.register(self._socket.fileno(), select.POLLRDHUP)
         return bool(poll.poll(0))
@@ -117,14 +120,17 @@ class _Connection:
                     scope.deadline = trio.current_time() + TIMEOUT_S
 
     def _count_unacknowledged(self) -> int:
-        """Return the bytes that the server has not acknowledged (tcp(7), SIOCOUTQ). Raises OSError after a reset."""
+        """Return the number of bytes that the server has not acknowledged (tcp(7), SIOCOUTQ).
+
+        Raises OSError after a connection reset.
+        """
         if code := self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             raise OSError(code, os.strerror(code))
         return int(struct.unpack("i", fcntl.ioctl(self._socket.fileno(), termios.TIOCOUTQ, bytes(4)))[0])
 
 
 def _explain(error: BaseException) -> str:
-    """Return the reason for `error`, which trio keeps in its cause."""
+    """Describe the root cause of `error`, which trio wraps in its own exceptions."""
     if isinstance(error, trio.TooSlowError):
         return f"no progress for {TIMEOUT_S:g} s"
     while (cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__) is not None:

@@ -1,4 +1,4 @@
-"""Sends spans to the target that the settings `tracing.*` name: Jaeger, or any receiver of OTLP."""
+"""Export spans to the target configured by the `tracing.*` settings: Jaeger, or any OTLP receiver."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ from hivemind.exports.spans import Span, SpanId
 JAEGER_PATH = "/api/traces"
 OTLP_PATH = "/v1/traces"
 WAITING_SPANS = 4096
-"""About 2 MB. While the target is away, the oldest spans are dropped."""
+"""The size of the span queue, about 2 MB.
+
+If it overflows while the target is down, the oldest spans are dropped.
+"""
 BATCH_SPANS = 512
 GATHER_S = 1.0
 
@@ -33,8 +36,8 @@ class TraceExport:
     """Sends this node's spans to the configured target.
 
     Args:
-        login: returns the content of the secret of a name. Raises LookupError.
-        now_s: Unix time.
+        login: returns the content of the named secret. Raises LookupError.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -58,7 +61,7 @@ class TraceExport:
         return section_of(self._fsm.state.settings, TracingSettings)
 
     def keep(self, span: Span) -> None:
-        """Send `span` soon. Never waits."""
+        """Queue `span` for export. Never blocks."""
         if len(self._waiting) >= WAITING_SPANS:
             self._waiting.popleft()
             self._delivery.drop(1, self._delivery.problem or "more spans than the target accepts")
@@ -71,7 +74,7 @@ class TraceExport:
         return explain_stop(self._fsm.state, "export", "tracing", self._now_s())
 
     async def test(self) -> str:
-        """Send a span. Returns why the target did not take it; "" if it did."""
+        """Send a test span. Return the error message, or "" if the target accepted it."""
         settings, now_s = self.settings(), self._now_s()
         own = SpanId(self._rng.randbytes(16), self._rng.randbytes(8))
         span = Span(id=own, parent=b"", name="test of Hivemind's trace export", begin_s=now_s, end_s=now_s)
@@ -82,7 +85,7 @@ class TraceExport:
                 return str(error)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Export spans until cancelled."""
         await follow_export(self._fsm, self.settings, self._explain_stop, self._export)
 
     async def _export(self, settings: TracingSettings) -> None:
@@ -96,7 +99,7 @@ class TraceExport:
                     try:
                         await self._delivery.insist(partial(self._send, target, settings, batch), len(batch))
                     except trio.Cancelled:
-                        self._waiting.extendleft(reversed(batch))  # for the target of the next settings
+                        self._waiting.extendleft(reversed(batch))  # requeue for the reconfigured target
                         raise
 
     def _target(self, settings: TracingSettings) -> HttpTarget:

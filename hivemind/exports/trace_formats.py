@@ -1,4 +1,4 @@
-"""The bodies of requests with spans. Pure.
+"""Encode trace spans in the OTLP and Jaeger wire formats. Does no I/O.
 
 OTLP     https://github.com/open-telemetry/opentelemetry-proto, trace/v1
 Jaeger   https://github.com/jaegertracing/jaeger-idl, jaeger.thrift, in Thrift's binary protocol
@@ -21,7 +21,7 @@ _FLAG_SAMPLED = 1
 
 
 def otlp(spans: Sequence[Span], service: str, node: str) -> bytes:
-    """An ExportTraceServiceRequest."""
+    """Encode spans as an OTLP ExportTraceServiceRequest."""
     resource = protobuf.attributes(1, {"service.name": service, "host.name": node})
     scope_spans = b"".join(protobuf.data(2, _otlp_span(span)) for span in spans)
     return protobuf.data(1, protobuf.data(1, resource) + protobuf.data(2, scope_spans))
@@ -46,7 +46,7 @@ def _otlp_span(span: Span) -> bytes:
 
 
 def jaeger(spans: Sequence[Span], service: str, node: str) -> bytes:
-    """A Batch."""
+    """Encode spans as a Jaeger Thrift Batch."""
     process = _string(1, service) + _list(2, [_tag("hostname", node)]) + _STOP
     return _field(_STRUCT, 1, process) + _list(2, [_jaeger_span(span) for span in spans]) + _STOP
 

@@ -1,4 +1,4 @@
-"""Spans of requests at this node."""
+"""Create trace spans for the API requests that this node handles."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from hivemind.exports.spans import Span, SpanId, read_traceparent
 
 
 class RequestTracer:
-    """Implements `api.interfaces.tracing.Tracer`.
+    """Samples API requests and records their spans. Implements `api.interfaces.tracing.Tracer`.
 
     Args:
-        keep: takes finished spans.
-        now_s: Unix time.
+        keep: called with each finished span.
+        now_s: returns the Unix time.
     """
 
     def __init__(

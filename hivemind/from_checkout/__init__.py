@@ -1,9 +1,11 @@
-"""The process in which a node deploys or inspects a git checkout. Anyone who can push controls its input.
+"""The sandboxed worker process in which a node deploys or inspects a Git checkout.
+
+Its input is untrusted, because anyone who can push to the repository controls it.
 
 start.py        the script that the daemon runs
-main.py         reads the request, and turns errors into the reason of the run
-formats.py      finds the files, and deploys them as a compose project, as manifests or as a chart
-inspection.py   only describes the files, with limits on CPU time and memory
-paths.py        refuses paths that escape the checkout
-confinement.py  sandboxes the process from other files, programs and servers
+main.py         reads the request, and reports errors as the run's failure reason
+formats.py      finds the files, and deploys them as a compose project, as manifests or as a Helm chart
+inspection.py   describes the files without deploying them, under CPU and memory limits
+paths.py        rejects paths that escape the checkout
+confinement.py  blocks the process's access to other files, programs and servers
 """

@@ -1,8 +1,8 @@
-"""Keeps this process to the checkout, its scratch directory, Python's own files and the API.
+"""Sandbox the Git deploy worker, limiting it to the checkout, scratch space, its own code and the API.
 
-`paths` refuses what the files name. These are the nets under it, for a link deep in a mounted folder, and for code that
-opens a file without asking there: an audit hook (PEP 578), and where the kernel has it, Landlock (landlock(7)), which
-also binds code in C, and root.
+`paths` already rejects unsafe paths that the project's files name. This module adds defence in depth, against a symlink
+deep inside a mounted folder, and against code that opens a file without that check. It uses an audit hook (PEP 578)
+and, if the kernel supports it, Landlock (landlock(7)), which also restricts C code and root.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ _PATH_BENEATH = 1
 _NO_NEW_PRIVILEGES = 38
 _EXECUTE, _READ_FILE, _READ_DIRECTORY = 1, 1 << 2, 1 << 3
 _ALL_ACCESS = (1 << 13) - 1
-"""The rights of Landlock's first version, from Linux 5.13."""
+"""All access rights of the first Landlock version, from Linux 5.13."""
 
 
 def confine(checkout: Path, scratch: Path | None, api: tuple[str, int] | None) -> None:
-    """Confine this process for good. It must have no other thread yet. Raises OSError.
+    """Sandbox this process irreversibly. Call this before starting any thread. Raises OSError.
 
-    Without `scratch` it can write nowhere, and without `api` it can connect nowhere.
+    If `scratch` is None, nothing is writable. If `api` is None, no connection is allowed.
     """
     sys.dont_write_bytecode = True
     program = _list_program_folders()
@@ -55,13 +55,13 @@ def _list_program_folders() -> list[Path]:
 
 
 def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path | None, api: tuple[str, int] | None) -> None:
-    """Have Python raise PermissionError for other files, for new processes, and for connections to other servers."""
+    """Install an audit hook that raises PermissionError for other files, new processes and other servers."""
 
     def is_allowed(path: str, *, writes: bool) -> bool:
         real = Path(os.path.realpath(path))
         if scratch is not None and real.is_relative_to(scratch):
             return True
-        # A link of the repository may not even lead to the program.
+        # A symlink in the repository must stay inside it, and may not even point to Hivemind's own code.
         places = [checkout] if Path(os.getcwd(), path).is_relative_to(checkout) else program
         return not writes and any(map(real.is_relative_to, places))
 
@@ -79,7 +79,7 @@ def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path | None, 
 
 
 def restrict_by_kernel(readable: Iterable[Path], scratch: Path | None) -> bool:
-    """Allow only to read `readable` and to change `scratch`. Returns False if the kernel has no Landlock.
+    """Use Landlock to allow only reading `readable` and modifying `scratch`. Return False if it is unavailable.
 
     Raises OSError.
     """
@@ -97,7 +97,7 @@ def restrict_by_kernel(readable: Iterable[Path], scratch: Path | None) -> bool:
     try:
         ruleset = call(_CREATE_RULESET, struct.pack("=Q", _ALL_ACCESS), 8, 0)
     except OSError as error:
-        # The filters of containers answer calls that they do not know with EPERM.
+        # The seccomp filters of containers return EPERM for system calls that they do not know.
         if error.errno in (errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM):
             return False
         raise

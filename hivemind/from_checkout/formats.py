@@ -1,4 +1,7 @@
-"""Finds the files of a stack in its folder, and deploys them as the command for their format does."""
+"""Deploy a stack from a Git checkout as a compose project, a Dockerfile, a Helm chart or manifests.
+
+Each format is deployed in the same way as by its CLI command.
+"""
 
 from __future__ import annotations
 
@@ -37,15 +40,18 @@ from hivemind.watching.stack_progress import wait_for_submission
 from runtime.pipelines.deploy_request import HIDE, READ, WAITS, DeployRequest
 
 _HOOK_START_S = 600.0
-"""How long the hook of a chart may take to start. Once it runs, only the pipeline's timeout limits it."""
+"""How long a Helm hook may take to start. Once it is running, only the pipeline's timeout limits it."""
 _SCRIPT_KEYS = ("command", "args", "data", "stringData")
-"""Where manifests and values have scripts, in which ``${BRANCH}`` may be a variable of the container."""
+"""The keys under which manifests and values contain scripts.
+
+There, ``${BRANCH}`` may be a container's own variable.
+"""
 _OTHER_FORMATS = {"helm": "the chart", "kubernetes": "the Kubernetes manifests"}
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 
 def deploy_files(connection: OutputConnection, request: DeployRequest) -> None:
-    """Submit the stack's deploy, and watch it to its end. Raises DeployError, ClientError and OSError."""
+    """Submit the stack's deploy, and wait for it to finish. Raises DeployError, ClientError or OSError."""
     checkout = Checkout(Path(request.checkout))
     folder = checkout.root / request.config.locate(".")
     try:
@@ -78,7 +84,7 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
         warn(text)
     inputs = fetch_stack_variables(connection, request.stack)
     variables, ignores_env = request.variables | inputs.variables, inputs.build.ignore_env_file
-    # The variables may have changed since the node has read the secrets.
+    # The variables may have changed since the node read the secrets.
     secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
     match kind:
         case "dockerfile":
@@ -106,7 +112,10 @@ def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[st
 def _find_compose_files(
     checkout: Checkout, folder: Path, request: DeployRequest, variables: dict[str, str]
 ) -> list[Path]:
-    """Unlike a command, this never looks further up: the project there is a neighbour."""
+    """Find the compose files in `folder`.
+
+    Unlike the CLI, this does not search parent directories, where a file would belong to a different project.
+    """
     variables = _read_env(folder, checkout.read, request.commit_variables | variables) | variables
     if given := variables.get("COMPOSE_FILE"):
         return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
@@ -133,10 +142,14 @@ def _deploy_project(
     *,
     ignores_env: bool,
 ) -> Submission:
-    """Without `files`, this builds the working directory. `ignores_env`: whether a setting ignores ``.env``."""
+    """Deploy the compose `files`, or build the working directory as an application if there are none.
+
+    `ignores_env` is True if the stack's settings say to ignore ``.env``.
+    """
     files = [Path(os.path.normpath(file)) for file in files]
     folder = files[0].parent if files else Path.cwd()
-    # Many projects have their own TAG in `.env`, which a variable of the environment would override.
+    # Let `.env` override the commit's variables. Many projects define their own TAG there, which the environment would
+    # otherwise override.
     given = request.commit_variables | variables
     own = dict(variables)
     if not ignores_env:
@@ -149,7 +162,7 @@ def _deploy_project(
         (),
         connection,
         report=print_event,
-        # Without PWD, `${PWD}/data` would be the directory /data of a node.
+        # Without PWD, `${PWD}/data` would become the host path /data.
         environment={"PWD": os.getcwd(), **of_commit, **request.variables},
         read_file=checkout.read,
         keyring=_make_keyring(request),
@@ -239,21 +252,29 @@ def _deploy_chart(
 
 
 def _resume(request: DeployRequest, number: int) -> Submission:
-    """Submitting again would repeat the migration, or overwrite a deploy that has superseded this one."""
+    """Return a submission for the deploy that an earlier attempt of this run already submitted.
+
+    Submitting again would repeat the migration, or overwrite a newer deploy that superseded it.
+    """
     click.echo(f"an earlier attempt of this run has submitted deploy {number}")
     return Submission(request.stack, {"objects": [], "deploy": number})
 
 
 def _find_own_deploy(connection: OutputConnection, request: DeployRequest) -> int | None:
-    """Return the number of the deploy that this run has submitted; None if it has none, as below feature level 6."""
+    """Return the number of the deploy that this run has submitted, or None.
+
+    It is always None below feature level 6.
+    """
     deploys = fetch_all_rows(connection, make_deploys_path(request.stack), "deploys")
     return next((each["number"] for each in deploys if each["source"]["run_id"] == request.run_id), None)
 
 
 def fill_in(value: Any, variables: Mapping[str, str], defaults: Mapping[str, str] = {}) -> Any:
-    """Return a parsed document with ``${NAME}`` replaced in its texts. Other names stay, for scripts in containers.
+    """Substitute ``${NAME}`` in all strings of a parsed document.
 
-    `defaults` are further variables, which the user has not chosen. They are not replaced in scripts.
+    Unknown names are kept, for container scripts.
+
+    `defaults` are additional variables that the user did not set. They are not substituted in scripts.
     """
 
     def replace(found: re.Match[str]) -> str:

@@ -1,4 +1,7 @@
-"""Describes the checkout that the `InspectionRequest` on standard input names. The output is msgpack."""
+"""The sandboxed worker that inspects a Git checkout and describes its project, without deploying it.
+
+It reads an `InspectionRequest` from standard input, and writes msgpack to standard output.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ _MAX_OUTPUT_BYTES = 4 * 1024**2
 
 def main() -> None:
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=InspectionRequest)
-    # With equal limits, the kernel sends SIGKILL, which leaves no core dump.
+    # With equal soft and hard limits, the kernel sends SIGKILL, which leaves no core dump.
     resource.setrlimit(resource.RLIMIT_CPU, (request.cpu_s, request.cpu_s))
     resource.setrlimit(resource.RLIMIT_DATA, (request.memory_bytes, request.memory_bytes))
     os.environ.clear()
@@ -31,7 +34,7 @@ def main() -> None:
         output = msgspec.msgpack.encode(found)
     except MemoryError:
         output = b""
-    # The daemon has no such limit on its memory.
+    # Limit the output's size, because the daemon that reads it has no memory limit.
     if not 0 < len(output) <= _MAX_OUTPUT_BYTES:
         output = msgspec.msgpack.encode(ProjectDescription(problem=request.describe_limits()))
     sys.stdout.buffer.write(output)

@@ -1,4 +1,7 @@
-"""Deploys what the `DeployRequest` on standard input describes. The output becomes the log of the run."""
+"""The entry point of the sandboxed worker that deploys a Git checkout.
+
+It reads a `DeployRequest` from standard input. Its output becomes the log of the pipeline run.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _MEMORY_BYTES = 4 * 1024**3
 
 
 class LoopbackConnection(Struct, frozen=True):
-    """The `Connection` to the API of the daemon that has started this process."""
+    """A `Connection` over loopback to the API of the daemon that started this process."""
 
     port: int
     token: str
@@ -69,13 +72,13 @@ def main() -> None:
 
 
 def deploy(connection: LoopbackConnection, request: DeployRequest) -> int:
-    """Deploy the checkout, print the reason of a failure, and return the exit code."""
+    """Deploy the checkout and return the exit code, printing the reason if it fails."""
     try:
         with warn_only_once():
             deploy_files(connection, request)
     except* (DeployError, ClientError, OSError) as errors:
         error = first_error(errors)
-        # The directory has another name in each run, and means nothing to the user.
+        # Strip the checkout's path, which differs in each run and means nothing to the user.
         reason = _describe(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
         click.echo(REASON + escape_controls(" ".join(reason.splitlines())))
         code = TRY_AGAIN if _is_temporary(error) else Exit.GENERAL

@@ -1,4 +1,7 @@
-"""Refuses the paths in a stack's files that lead out of the checkout. The node reads them with the daemon's rights."""
+"""Reject paths in a stack's files that escape the Git checkout.
+
+This is needed because the node reads the files with the daemon's permissions.
+"""
 
 from __future__ import annotations
 
@@ -16,22 +19,22 @@ from api.formats.compose.loader.mount_layout import is_local
 from hivemind.deploying.errors import InvalidInput
 
 HOME = Path("/nonexistent")
-"""What ``~`` stands for."""
+"""The fake home directory that ``~`` expands to."""
 LEADS_OUT = "leads out of the repository"
 
 
 class Checkout(Struct, frozen=True):
-    """The files of a repository. `root` is absolute, and has no links.
+    """A Git checkout, with access restricted to its own files. `root` is absolute and contains no symlinks.
 
     Attributes:
-        used: the paths in it that were read or required, whether they exist or not, and where their links lead.
+        used: the paths that were read or required, whether or not they exist, and their symlink targets.
     """
 
     root: Path
     used: set[Path] = field(default_factory=set)
 
     def list_used(self, folder: Path) -> list[str]:
-        """Return the used paths outside of `folder`, relative to the root."""
+        """Return the used paths that are outside `folder`, relative to the checkout's root."""
         outside = (path for path in self.used if path.is_relative_to(self.root) and not path.is_relative_to(folder))
         return sorted({str(path.relative_to(self.root)) if str(path).isprintable() else "." for path in outside})
 
@@ -39,26 +42,27 @@ class Checkout(Struct, frozen=True):
         self.used.update((Path(os.path.abspath(path)), Path(os.path.realpath(path))))
 
     def holds(self, path: Path | str) -> bool:
-        """Return whether `path` is in the checkout when all links are followed. It need not exist."""
+        """Return whether `path` is inside the checkout after following symlinks. The path need not exist."""
         return "\0" not in str(path) and Path(os.path.realpath(path)).is_relative_to(self.root)
 
     def require(self, place: str, path: Path | str) -> None:
-        """Raise InvalidInput, which names the field `place`, if `path` is not in the checkout."""
+        """Raise InvalidInput, naming the field `place`, if `path` is outside the checkout."""
         if not self.holds(path):
             raise InvalidInput(f"{place}: {LEADS_OUT}")
         self._use(path)
 
     def read(self, path: Path) -> bytes:
-        """Return the contents of a file. Raises OSError."""
+        """Read a file in the checkout. Raises OSError, including PermissionError for a path outside it."""
         if not self.holds(path):
             raise PermissionError(errno.EACCES, LEADS_OUT, str(path))
         self._use(path)
         return path.read_bytes()
 
     def check_project(self, project: Project, folder: Path) -> Project:
-        """Return `project`, with all mounted paths of the checkout as its own. Raises InvalidInput.
+        """Check that a compose project's paths stay inside the checkout. Raises InvalidInput.
 
-        Those of an included project beside `folder` would otherwise count as paths of the nodes.
+        Returns `project` with all mounted checkout paths marked as project files. Otherwise, the paths of an included
+        project outside `folder` would be treated as host paths.
         """
         own = set(project.beside)
         for kind in ("secrets", "configs"):

@@ -1,6 +1,6 @@
-"""The script that starts the process, with the packages beside it.
+"""The script that starts the Git deploy worker, after adding Hivemind's own packages to the import path.
 
-The isolated mode of Python finds installed packages only, and the daemon may run from another folder.
+Python's isolated mode finds only installed packages, but the daemon may be running from another folder.
 """
 
 import sys

@@ -1,10 +1,12 @@
-"""Distributes the program from a node to other machines, and replaces it in an upgrade.
+"""Install Hivemind on other machines from a running node, and replace the installed version in an upgrade.
 
-program.py   packs the program that runs, with its libraries
-script.py    the install script, install.sh, which contains unpack.py: gets the program, checks it and puts it in place
-services.py  the calls from the upgrading node to the others
-method.py    finds out how the running program was installed
-swapper.py   the running daemon fetches and checks another node's program
-watcher.py   runs outside the daemon: switches to that program, and rolls back if its daemon does not rejoin
-trial.py     the new daemon shows the watcher that it has rejoined
+A "swap" is the replacement of one machine's installed version with another.
+
+program.py   packs the running version of Hivemind and its libraries as an archive
+script.py    renders install.sh, which embeds unpack.py to download, verify and unpack that archive
+services.py  the peer services that the node coordinating an upgrade calls on the others
+method.py    detects how the running version was installed
+swapper.py   runs in the old daemon: downloads and verifies another node's version
+watcher.py   runs outside the daemon: switches versions, and rolls back if the new daemon does not rejoin
+trial.py     runs in the new daemon: sends heartbeats to the watcher once it has rejoined
 """

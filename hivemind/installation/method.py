@@ -1,4 +1,4 @@
-"""Finds out how the running program was installed."""
+"""Detect how Hivemind was installed here: install script, Debian package, uv, container or clone."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hivemind.installation.services import Method
 from hivemind.observability import service_manager
 
 FOLDER = Path("/usr/local/lib/hivemind")
-"""Where install.sh puts programs, each into a folder of its own."""
+"""The directory in which install.sh installs each version of Hivemind in its own subfolder."""
 COMMAND = Path("/usr/local/bin/hivemind")
 _PACKAGE = Path("/opt/hivemind")
 _SOURCES = Path(__file__).parents[2]
@@ -17,7 +17,7 @@ _CONTAINER_MARKS = (Path("/.dockerenv"), Path("/run/.containerenv"))
 
 
 def find_home() -> Path | None:
-    """Return the folder of the running program, if the install script has put it there."""
+    """Return the running version's folder if the install script installed it, else None."""
     prefix = Path(sys.prefix)
     return prefix if prefix.parent == FOLDER else None
 
@@ -30,7 +30,7 @@ def find_method() -> Method:
         return Method.CLONE
     if (prefix / "uv-receipt.toml").exists():
         return Method.UV
-    # The image has the Debian package. A container with a service manager of its own is kept like a machine.
+    # The image contains the Debian package. A container that runs its own service manager is treated like a machine.
     if any(mark.exists() for mark in _CONTAINER_MARKS) and not service_manager.is_service():
         return Method.CONTAINER
     return Method.DEB if prefix == _PACKAGE else Method.OTHER

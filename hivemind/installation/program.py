@@ -1,14 +1,14 @@
-"""Packs the running program with its libraries, so that other machines can install exactly it.
+"""Pack the running Hivemind version and its libraries, so that other machines can install the same build.
 
     python -m hivemind.installation.program >hivemind.tar.gz
     python -m hivemind.installation.program --digest      prints `compute_digest`; earlier versions call this
 
-`unpack` reads the archive. It has these files, and is always the same for the same program:
+`unpack` reads the archive. The archive is reproducible, and contains:
 
-- `about.json`: `version`, `abi` (the Python and the machine that the libraries are for) and `requirements`, the
-  libraries' releases
-- `program/…`: Hivemind's packages
-- `libraries/…`: all others
+- `about.json`: `version`, `abi` (the Python version and platform of the libraries) and `requirements` (the libraries'
+  versions)
+- `program/…`: Hivemind's own packages
+- `libraries/…`: all third-party packages
 """
 
 from __future__ import annotations
@@ -32,13 +32,16 @@ _OWN = "hivemind"
 _REQUIREMENT = re.compile(r"([\w.-]+)\s*(?:\[([^\]]*)\])?[^;]*(?:;(.*))?")
 _EXTRA = re.compile(r"extra\s*==\s*['\"]([\w.-]+)['\"]")
 _METADATA = ("METADATA", "WHEEL", "entry_points.txt")
-"""Other files next to them name folders of this machine."""
+"""The dist-info files to include. The others contain paths that are specific to this machine."""
 _UNUSED = re.compile(r"botocore/data/(?!s3/|signin/|sso|sts/)[^/]+/")
-"""Hivemind uses only S3, and what obtains credentials for it."""
+"""Matches botocore's data for AWS services that Hivemind does not use.
+
+It needs only S3 and the credential services.
+"""
 
 
 def libraries(name: str = _OWN) -> dict[str, Distribution]:
-    """The distributions that `name` requires, directly or not, by their lowercase names."""
+    """Return the distributions that `name` requires, directly or transitively, by lower-case name."""
     found: dict[str, Distribution] = {}
     asked: list[tuple[str, frozenset[str]]] = [(name, frozenset())]
     seen = set(asked)
@@ -47,7 +50,7 @@ def libraries(name: str = _OWN) -> dict[str, Distribution]:
         try:
             found[wanted] = distribution(wanted)
         except PackageNotFoundError:
-            # It is for another platform or an older Python.
+            # The requirement applies only to another platform or an older Python.
             continue
         for text in found[wanted].requires or ():
             match = _REQUIREMENT.match(text)
@@ -68,7 +71,7 @@ def _normal(name: str) -> str:
 
 
 def pack(out: IO[bytes]) -> None:
-    """Writes the archive. Takes some seconds of CPU."""
+    """Write the archive to `out`. This takes a few seconds of CPU time."""
     needed = libraries()
     about = {
         "version": distribution(_OWN).version,
@@ -100,9 +103,9 @@ def _add(archive: tarfile.TarFile, name: str, data: bytes, *, executable: bool) 
 
 
 def index(library: Distribution, files: Collection[str]) -> dict[str, bytes]:
-    """The list of its files, and its metadata where an older pip kept them in its own format.
+    """Generate a distribution's RECORD file, and its METADATA file if an older pip used another format.
 
-    An installed program needs both to pack itself for the next machine.
+    An installed copy of Hivemind needs both to pack itself for the next machine.
     """
     found = [file for file in files if file.endswith(".dist-info/METADATA")]
     made = {}
@@ -117,9 +120,9 @@ def index(library: Distribution, files: Collection[str]) -> dict[str, bytes]:
 
 
 def compute_digest() -> str:
-    """Return the SHA-256 of Hivemind's version and own files, in hex. Raises OSError.
+    """Return the hex SHA-256 of Hivemind's version and its own files. Raises OSError.
 
-    Libraries and metadata are left out: they differ with the machine's Python and the way of installing.
+    Libraries and metadata are excluded, because they vary with the machine's Python and the installation method.
     """
     digest = hashlib.sha256(distribution(_OWN).version.encode())
     for name, path in sorted(_package_files()):
@@ -128,7 +131,7 @@ def compute_digest() -> str:
 
 
 def _package_files() -> Iterator[tuple[str, Path]]:
-    """From the packages themselves, since an editable installation lists only a link to them."""
+    """Yield Hivemind's own files by walking its packages, since an editable install lists only a link."""
     folder = Path(__file__).parents[2]
     for package in {_OWN, *NAMES}:
         for path in (folder / package).rglob("*"):
@@ -149,7 +152,7 @@ def _files(library: Distribution) -> Iterator[tuple[str, Path]]:
     for file in library.files:
         path = Path(str(file.locate()))
         used = ".." not in file.parts and "__pycache__" not in file.parts and not _UNUSED.match(file.as_posix())
-        # Packages for distributions leave some files out, such as commands.
+        # Linux distributions omit some listed files from their packages, such as commands.
         if used and file.name not in ("direct_url.json", "INSTALLER", "REQUESTED", "RECORD") and path.is_file():
             yield file.as_posix(), path
 

@@ -1,4 +1,4 @@
-"""The install script for new machines: `install.sh` with what it needs of this node."""
+"""Render the install script for new machines: `install.sh`, with this node's settings filled in."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ def script(server: str = "", join: str = "", ca: str = "") -> str:
     """Return the install script with its settings filled in.
 
     Args:
-        server: the address of the node that gives the program; empty if the user names a source.
+        server: the URL of the node to download Hivemind from. Empty if the user supplies a source.
         join: HOST:PORT of the member that admits new nodes.
-        ca: the cluster's CA certificate (PEM), by which the script verifies that node.
+        ca: the cluster's CA certificate (PEM), with which the script verifies that node.
     """
     return fill(_template(), {"'@SERVER@'": quote(server), "'@JOIN@'": quote(join), "'@CA@'": quote(ca)})
 
 
 def quote(text: str) -> str:
-    """`text` as one word of a shell script, always in single quotes."""
+    """Quote `text` as one shell word, always using single quotes."""
     return "'" + text.replace("'", "'\\''") + "'"
 
 
 def fill(template: str, values: Mapping[str, str]) -> str:
-    """Replaces the placeholders in one pass, because a value may look like a placeholder."""
+    """Replace the placeholders in `template` in a single pass, because a value may look like a placeholder."""
     return re.sub("|".join(map(re.escape, values)), lambda found: values[found[0]], template)
 
 

@@ -1,6 +1,7 @@
-"""What the node that upgrades a cluster asks of the others. All calls raise GatewayError.
+"""The peer services for cluster upgrades, which the coordinating node calls on the other nodes.
 
-The two ends of these calls run different versions by their nature, so fields are only ever added, with defaults.
+A "swap" is the replacement of one machine's installed version of Hivemind. All calls may raise GatewayError. The two
+ends of a call run different versions by design, so fields may only be added, and need defaults.
 """
 
 from __future__ import annotations
@@ -15,7 +16,10 @@ from runtime.peers.responses import GATEWAY_ERRORS
 
 
 class Method(StrEnum):
-    """How a node's program was installed. `SCRIPT` is `./scripts/install` or `/install`; `OTHER` may be pip."""
+    """How Hivemind was installed on a node.
+
+    `SCRIPT` means `./scripts/install` or `/install`; `OTHER` includes pip.
+    """
 
     SCRIPT = "script"
     DEB = "deb"
@@ -26,7 +30,7 @@ class Method(StrEnum):
 
 
 class SwapState(StrEnum):
-    """A swap goes from `TRYING` either to `CONFIRMED`, or through `ROLLING_BACK` to `ROLLED_BACK`."""
+    """The state of a swap: from `TRYING` either to `CONFIRMED`, or through `ROLLING_BACK` to `ROLLED_BACK`."""
 
     TRYING = "trying"
     CONFIRMED = "confirmed"
@@ -39,13 +43,14 @@ class SwapState(StrEnum):
 
 
 class Swap(Struct, frozen=True, kw_only=True):
-    """The replacement of one machine's program by another.
+    """The status of a swap, which replaces one machine's installed version of Hivemind.
 
     Attributes:
-        digest: of the new program.
-        began_at_s: in Unix seconds by that machine's clock. It tells two attempts with one program apart.
-        reason: why the machine went back to the previous program.
-        log: the last lines of the new program, if the machine went back.
+        digest: the digest of the new version.
+        began_at_s: the start, in Unix seconds by that machine's clock. It distinguishes two attempts at the same
+            version.
+        reason: why the machine rolled back, if it did.
+        log: the new version's last log lines, if the machine rolled back.
     """
 
     state: SwapState
@@ -56,15 +61,17 @@ class Swap(Struct, frozen=True, kw_only=True):
 
 
 class Installation(Struct, frozen=True, kw_only=True):
-    """The program that a node's daemon runs.
+    """The version of Hivemind that a node's daemon runs, and whether it can be upgraded.
 
     Attributes:
-        digest: SHA-256 of Hivemind's own files and version, in hex. It does not depend on the method or the machine.
-        feature_level: the highest that the program knows. The node's facts have the previous program's until a swap is
-            confirmed, so that the cluster's level does not rise while the node may still go back.
-        obstacle: why the node would refuse `BEGIN_SWAP`, apart from a swap that is under way; "" if it would not.
-        swap: the machine's last one, also if the install script began it.
-        installed_at_s: when the program's files were put on the machine, in Unix seconds by its clock.
+        digest: the hex SHA-256 of Hivemind's own files and version. It is independent of the machine and the
+            installation method.
+        feature_level: the highest feature level that this version supports. The node's facts keep the previous
+            version's level until a swap is confirmed, so that the cluster's level does not rise while the node may
+            still roll back.
+        obstacle: why the node would reject `BEGIN_SWAP`, not counting a swap in progress, or "" if it would accept.
+        swap: the machine's most recent swap, even if the install script started it.
+        installed_at_s: when the files were installed, in Unix seconds by the machine's clock.
     """
 
     method: Method
@@ -77,19 +84,22 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 
 class SwapRequest(Struct, frozen=True, kw_only=True):
-    """Asks a node to run the program of the node `source`, which must have `digest`."""
+    """A request for a node to install the version that the node `source` runs, which must have `digest`."""
 
     source: str
     digest: str
 
 
 LONGEST_SWAP_S = 420.0
-"""From the answer to `BEGIN_SWAP` until the node runs one of the two programs for good, if its machine stays up."""
+"""The maximum time from the `BEGIN_SWAP` response until the swap ends, if the machine stays up."""
 
 INSTALLATION = Service("installation.describe", NOTHING, Installation, 30.0)
 BEGIN_SWAP = Service("installation.begin_swap", SwapRequest, Swap, 600.0)
-"""Answers when the node has fetched and checked the program, and its watcher is about to restart the daemon. After an
-error other than NodeUnreachable, the node runs on as before. A repeated request gets the swap that is under way.
-`INSTALLATION` shows the outcome."""
+"""The service that starts a swap.
+
+It responds once the node has downloaded and verified the new version, and its watcher is about to restart the daemon.
+After any error other than NodeUnreachable, the node keeps running unchanged. A repeated request returns the swap in
+progress. Poll `INSTALLATION` for the outcome.
+"""
 FETCH_PROGRAM = declare_download("installation.fetch_program", NOTHING, GATEWAY_ERRORS)
-"""The archive of `hivemind.installation.program`."""
+"""The service that streams a node's own version, as packed by `hivemind.installation.program`."""

@@ -1,4 +1,7 @@
-"""The running daemon's side of a swap: it fetches and checks another node's program, and hands it to the watcher."""
+"""The old daemon's part in upgrading a machine: download and verify another node's version of Hivemind.
+
+It then hands over to the watcher, a separate process that switches versions (a "swap") and can roll back.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +26,20 @@ from runtime.peers.nodes import Nodes
 log = structlog.get_logger()
 
 _LEAST_FREE_MIB = 400
-"""As in install.sh."""
+"""The free disk space that an upgrade needs. install.sh uses the same value."""
 _PREPARE_S = 540.0
-"""Below the timeout of `BEGIN_SWAP`, so that no swap begins after its caller has given up."""
+"""The timeout for download and unpacking.
+
+It is below `BEGIN_SWAP`'s, so no swap starts after its caller gave up.
+"""
 _HERE = Path(__file__).parent
 
 
 class Swapper:
-    """Serves `INSTALLATION` and `BEGIN_SWAP`.
+    """Handles the `INSTALLATION` and `BEGIN_SWAP` peer services on this node.
 
     Args:
-        home: the folder of the running program; None unless the install script has put it there.
+        home: the running version's folder, or None if the install script did not install it.
     """
 
     def __init__(self, nodes: Nodes, version: str, home: Path | None) -> None:
@@ -47,7 +53,7 @@ class Swapper:
     async def describe(self, _: None = None) -> Installation:
         if not self._digest:
             try:
-                # Installers keep the times of files, but not those of folders.
+                # Use the folder's mtime, because installers preserve the timestamps of files but not of folders.
                 self._installed_at_s = (await trio.Path(_HERE).stat()).st_mtime
                 self._digest = await trio.to_thread.run_sync(program.compute_digest)
             except OSError as error:
@@ -118,15 +124,15 @@ class Swapper:
         return msgspec.convert(record, Swap, from_attributes=True)
 
     async def _prepare(self, home: Path, request: SwapRequest) -> Path:
-        """Put the program beside the running one, and return its folder."""
-        # Without a name, the archive is gone also if the daemon is killed.
+        """Download and unpack the new version next to the running one, and return its folder."""
+        # Use an unnamed file, so that the archive is removed even if the daemon is killed.
         with tempfile.TemporaryFile(dir=home.parent) as archive:
             try:
                 async with self._nodes.call_streaming(request.source, FETCH_PROGRAM, None) as pieces:
                     async for piece in pieces:
                         await trio.to_thread.run_sync(archive.write, piece)
             except GatewayError as error:
-                # As NodeUnreachable, the caller would take the source's failure for this node's.
+                # Do not propagate NodeUnreachable, or the caller would blame this node for the source's failure.
                 raise GatewayError(f"the new version cannot be downloaded: {error}") from error
             archive.flush()
             path = f"/proc/{os.getpid()}/fd/{archive.fileno()}"
@@ -134,24 +140,24 @@ class Swapper:
         try:
             await _check(new, request)
         except GatewayError:
-            # The next attempt would find the folder, and use it again.
+            # Delete the folder, or the next attempt would reuse it.
             if new != home:
                 await trio.to_thread.run_sync(shutil.rmtree, new)
             raise
-        # Otherwise the new daemon compiles its modules while the cluster waits for it. Some libraries have files for
-        # other Pythons, so the exit status says nothing.
+        # Precompile now, so that the cluster does not wait for the new daemon to do it. Ignore the exit status, because
+        # some libraries include files for other Python versions.
         compile_all = oom_scores.unprotected([str(new / "bin/python"), "-I", "-m", "compileall", "-qq", f"{new}/lib"])
         await trio.run_process(compile_all, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False)
         if shutil.which("restorecon"):
-            # With SELinux, systemd starts no program with the label that the files have inherited.
+            # Fix the SELinux labels. systemd will not start a program with the label that the files inherited.
             await _run("restorecon", "-R", str(new))
         return new
 
 
 async def _check(new: Path, request: SwapRequest) -> None:
-    """Raise GatewayError unless the files in `new` have the digest that was asked for."""
+    """Raise GatewayError unless the files in `new` have the requested digest."""
     try:
-        # By the new program itself, since a later version may consist of other packages.
+        # Let the new version compute its own digest, since it may consist of different packages.
         digest = await _run(str(new / "bin/python"), "-I", "-m", program.__name__, "--digest")
     except GatewayError as error:
         raise GatewayError(f"the new version does not run on this machine: {error}") from error
@@ -160,7 +166,7 @@ async def _check(new: Path, request: SwapRequest) -> None:
 
 
 def _find_config() -> str:
-    """Return the path of the settings in the daemon's command line, as its unit has it; "" if there is none."""
+    """Return the config file path from the daemon's command line, as its systemd unit passes it, or ""."""
     match sys.argv[1:]:
         case ["daemon", "--config", path]:
             return path
@@ -169,13 +175,13 @@ def _find_config() -> str:
 
 
 async def _run_script(name: str, *arguments: str) -> str:
-    """Run a module of this package by the machine's Python, which may have pip, as install.sh does."""
+    """Run a script of this package with the system Python, which may have pip, as install.sh does."""
     return await _run(str(await trio.Path(sys.executable).resolve()), "-I", str(_HERE / name), *arguments)
 
 
 async def _run(*command: str) -> str:
-    """Return a command's output. Raises GatewayError with its last line of errors, and OSError."""
-    # systemctl would report its exit status to systemd as the daemon's.
+    """Run a command and return its output. Raises GatewayError with the last line of its stderr, or OSError."""
+    # With NOTIFY_SOCKET set, systemctl would report its own exit status to systemd as the daemon's.
     env = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     done = await trio.run_process(
         oom_scores.unprotected(command), capture_stdout=True, capture_stderr=True, check=False, env=env

@@ -1,4 +1,7 @@
-"""The new daemon's side of a swap: it shows the watcher that it is a member of its cluster again."""
+"""The new daemon's part in upgrading a machine: send heartbeats to show that it has rejoined its cluster.
+
+Without them, the watcher process rolls the machine back to the previous version.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +21,20 @@ _BEAT_S = 1.0
 
 
 def is_on_trial(home: Path | None) -> bool:
-    """Whether the machine may still go back from the program in `home`."""
+    """Return whether the version in `home` is still on trial, and so may be rolled back."""
     if home is None:
         return False
     try:
         record = watcher.read_record(home.parent)
     except watcher.SwapError as error:
-        # The watcher cannot read it either, and so goes nowhere.
+        # The watcher cannot read the record either, so it will not roll back.
         log.warning("swap_unreadable", reason=str(error))
         return False
     return record is not None and not record.is_final and record.new == home.name
 
 
 async def send_heartbeats(home: Path, is_member: Callable[[], bool]) -> None:
-    """Write a heartbeat each second in which `is_member` holds. Returns when the trial is over. Raises OSError."""
+    """Write a heartbeat every second while `is_member` returns True, until the trial ends. Raises OSError."""
     for count in itertools.count():
         if not await trio.to_thread.run_sync(is_on_trial, home):
             return

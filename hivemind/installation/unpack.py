@@ -1,16 +1,16 @@
-"""Brings the program onto a new machine: gets the archive of `program`, checks it, and unpacks it.
+"""Install Hivemind on a new machine: download the archive made by `program`, verify it, and unpack it.
 
-`install.sh` contains this module, since the machine has only Python 3.11 or newer and its standard library.
+`install.sh` embeds this module, since the machine has only Python 3.11 or newer and its standard library.
 
-    python3 unpack.py FOLDER SOURCE      SOURCE: an archive, or the address of a node
+    python3 unpack.py FOLDER SOURCE      SOURCE: an archive, or the URL of a node
 
-It prints the program's folder, which is below FOLDER and new unless this program was there already for this Python.
-The exit code is NEEDS_PIP if the archive's libraries do not fit this machine, and this Python has no pip to get others.
+It prints the installation's folder under FOLDER, reusing one that has the same build for this Python. The exit code is
+NEEDS_PIP if the archive's libraries do not fit this machine and pip is missing.
 
-The download uses TLS, and pins the cluster's CA: the certificate in HIVEMIND_CA, or the one whose fingerprint is in the
-join token in HIVEMIND_JOIN_TOKEN. With a token, the node must also prove that its cluster knows the token: by a keyed
-hash (HMAC-SHA-256) over the archive and a random nonce. So nobody between the two can exchange the program, even if the
-node is older and speaks no TLS. The token itself is never sent.
+The download uses TLS and pins the cluster's CA: the certificate in HIVEMIND_CA, or the one whose fingerprint is in the
+join token in HIVEMIND_JOIN_TOKEN. With a token, the node must also prove that it knows the token, with an HMAC-SHA-256
+of the archive and a random nonce. This prevents tampering, even with an older node that has no TLS. The token itself is
+never sent.
 """
 
 from __future__ import annotations
@@ -41,39 +41,39 @@ from typing import Any
 
 PROOF_HEADER = "Hivemind-Proof"
 API_NAME = "api._hivemind"
-"""As in `hivemind.client.pinning`, which this module cannot import."""
+"""Copied from `hivemind.client.pinning`, which this module cannot import."""
 NEEDS_PIP = 3
 _TIMEOUT_S = 120.0
 _HANDSHAKE_S = 10.0
 
 
 class InstallError(Exception):
-    """The text is for the user."""
+    """The installation failed. The message is meant for the user."""
 
 
 class PipMissing(InstallError):
-    """This machine needs other libraries than the archive's, and its Python has no pip."""
+    """The archive's libraries do not fit this machine, and its Python has no pip."""
 
 
 def proof(secret_hash: str, *, nonce: str, digest: str) -> str:
-    """Compute the keyed hash by which a machine shows that it has the join token's secret.
+    """Compute the HMAC with which a node proves that it knows the join token's secret.
 
     Args:
-    secret_hash: SHA-256 of the join token's secret, in hex, as the cluster's state has it.
-    digest: SHA-256 of the archive, in hex.
+        secret_hash: the hex SHA-256 of that secret, as stored in the cluster's state.
+        digest: the hex SHA-256 of the archive.
     """
     return hmac.new(secret_hash.encode(), f"hivemind program 1 {nonce} {digest}".encode(), "sha256").hexdigest()
 
 
 class _PinnedContext(ssl.SSLContext):
-    """Verifies the name that only the APIs of nodes have, in place of the host's."""
+    """An SSL context that verifies `API_NAME` instead of the host name."""
 
     def wrap_socket(self, sock: socket.socket, *args: Any, **options: Any) -> ssl.SSLSocket:
         return super().wrap_socket(sock, *args, **{**options, "server_hostname": API_NAME})
 
 
 def _find_ca(server: str, token: str) -> str:
-    """The CA certificate (PEM) that `server` presents, if it has the token's fingerprint; otherwise ""."""
+    """Return the CA certificate (PEM) that `server` presents, if it matches the token's fingerprint, else ""."""
     url, context = urllib.parse.urlsplit(server), _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
@@ -92,26 +92,26 @@ def _find_ca(server: str, token: str) -> str:
 
 
 def _open(server: str, path: str, token: str, ca: str) -> Any:
-    """The answer to a GET. Raises OSError."""
+    """Send a GET request and return the response. Raises OSError."""
     if ca := ca or (token and _find_ca(server, token)):
         pinned = _PinnedContext(ssl.PROTOCOL_TLS_CLIENT)
         pinned.load_verify_locations(cadata=ca)
         try:
             return urllib.request.urlopen(f"https:{server.partition(':')[2]}{path}", timeout=_TIMEOUT_S, context=pinned)
         except urllib.error.URLError as error:
-            # A proxy before the node has a certificate of another CA.
+            # A reverse proxy in front of the node uses another CA.
             if not (server.startswith("https:") and isinstance(error.reason, ssl.SSLCertVerificationError)):
                 raise
     if server.startswith("http:"):
         checked = "the join token verifies the download" if token else "the download is not verified"
         print(f"warning: Hivemind is downloaded without TLS; {checked}", file=sys.stderr)
-    # The proof is worth more than a certificate of a CA that this machine does not know.
+    # With a token, the HMAC verifies the download, so an unknown CA is acceptable.
     context = ssl._create_unverified_context() if token else None
     return urllib.request.urlopen(f"{server}{path}", timeout=_TIMEOUT_S, context=context)
 
 
 def download(server: str, token: str, ca: str = "") -> bytes:
-    """Get the program's archive. `ca` is the cluster's CA certificate (PEM), if known. Raises InstallError."""
+    """Download the archive. `ca` is the cluster's CA certificate (PEM), if known. Raises InstallError."""
     nonce = secrets.token_hex(16)
     try:
         with _open(server, f"/install/program?nonce={nonce}", token, ca) as answer:
@@ -130,7 +130,7 @@ def download(server: str, token: str, ca: str = "") -> bytes:
 
 
 def unpack(data: bytes, folder: Path) -> Path:
-    """Returns the program's folder. Raises InstallError, and then leaves nothing behind."""
+    """Unpack the archive and return its folder. On failure, clean up and raise InstallError."""
     abi = sysconfig.get_config_var("SOABI")
     new = folder / f".new-{os.getpid()}"
     packages = new / "lib" / f"python{sys.version_info[0]}.{sys.version_info[1]}" / "site-packages"
@@ -182,19 +182,19 @@ def _write(archive: tarfile.TarFile, entry: tarfile.TarInfo, folder: Path, name:
 
 
 def _reuse_bytecode(old: Path, new: Path) -> None:
-    """Copy the bytecode of an unchanged module, which saves a working node most of the compiling."""
+    """Copy the bytecode of an unchanged module, to avoid recompiling it."""
     cached = Path("__pycache__", f"{new.stem}.{sys.implementation.cache_tag}.pyc")
     if new.suffix == ".py" and old.exists() and (old.parent / cached).exists() and old.read_bytes() == new.read_bytes():
         (new.parent / cached).parent.mkdir(exist_ok=True)
         shutil.copyfile(old.parent / cached, new.parent / cached)
-        # Bytecode is valid for the time of its source.
+        # Bytecode is valid only if its source has the same mtime.
         os.utime(new, ns=(old.stat().st_atime_ns, old.stat().st_mtime_ns))
 
 
 def _get_libraries(releases: list[str], packages: Path, *, built_for: str) -> None:
-    """Install the program's requirements by pip, for a Python or a processor other than the node's.
+    """Install the requirements with pip, for a Python or architecture that differs from the node's.
 
-    The node's `releases` (NAME==VERSION) are only upper bounds: an older Python needs further libraries, and earlier
+    The node's `releases` (NAME==VERSION) are only upper bounds: an older Python needs extra libraries, and older
     releases of some.
     """
     print(f"The node's libraries are for {built_for}: pip gets those for this machine.", file=sys.stderr)
@@ -214,7 +214,7 @@ def _get_libraries(releases: list[str], packages: Path, *, built_for: str) -> No
 
 
 def _make_command(new: Path, home: Path) -> None:
-    """An environment like one of venv, with the command `bin/hivemind`."""
+    """Create a venv-like environment with the command `bin/hivemind`."""
     python = Path(sys.executable).resolve()
     (new / "bin").mkdir()
     (new / "bin/python").symlink_to(python)

@@ -1,18 +1,18 @@
-"""Replaces the program of a machine, and goes back to the previous one unless the new daemon rejoins its cluster.
+"""Switch a machine to a new Hivemind version (a "swap"), and roll back unless the new daemon rejoins.
 
-    python3 watcher.py begin FOLDER NEW PREVIOUS DIGEST COMMAND CONFIG    hands the swap to a unit of systemd
-    python3 watcher.py watch FOLDER                                       is that unit's program
+    python3 watcher.py begin FOLDER NEW PREVIOUS DIGEST COMMAND CONFIG    starts a systemd unit for the swap
+    python3 watcher.py watch FOLDER                                       performs the swap, inside that unit
     python3 watcher.py wait FOLDER                                        waits for the outcome, and prints it
 
-It needs only the standard library, and runs from a copy of the previous program's file. So neither a broken new program
-nor the network can keep it from going back. Its unit is enabled until the swap has ended, and each step is recorded
-before it is taken and can be repeated, so a swap goes on after a power cut.
+The script needs only the standard library, and runs from a copy of the previous version's file. Neither a broken new
+version nor a network failure can therefore prevent a rollback. Its unit stays enabled until the swap ends. Each step is
+idempotent and is recorded before it runs, so a swap resumes after a power cut.
 
-Programs of different versions share these arguments and the files in FOLDER, which must therefore stay compatible:
+Different versions share these arguments and the files in FOLDER, which must therefore stay compatible:
 
-- `current`: the link to the folder of the program, which is NEW or PREVIOUS
+- `current`: a symlink to the active version's folder, NEW or PREVIOUS
 - `swap.json`: the `Record` of the last swap. Only this module writes it.
-- `heartbeat`: the new daemon rewrites it each second in which it is a member of its cluster, with its pid as first word
+- `heartbeat`: rewritten by the new daemon every second while it is a cluster member. It starts with the daemon's pid.
 """
 
 from __future__ import annotations
@@ -34,11 +34,20 @@ WATCHER = "hivemind-swap.service"
 HEARTBEAT = "heartbeat"
 TRYING, CONFIRMED, ROLLING_BACK, ROLLED_BACK = "trying", "confirmed", "rolling_back", "rolled_back"
 REJOIN_S = 180.0
-"""How long the old daemon may take to stop, and the new one to rejoin. systemd allows the stop alone 60 s."""
+"""The time allowed for the old daemon to stop and the new daemon to rejoin.
+
+systemd allows 60 s for the stop alone.
+"""
 SETTLE_S = 20.0
-"""How long the new daemon must then keep running. By then, all of its parts have done their first work."""
+"""How long the new daemon must keep running after it rejoins.
+
+By then, all its components have done some work.
+"""
 MOST_TRIALS = 2
-"""One power cut is bad luck. After a second one, the new program may be the cause."""
+"""The maximum number of interrupted trials.
+
+One power cut is bad luck, but the new version may be causing a second.
+"""
 _COMMAND_S = 120.0
 _LOOK_S = 0.5
 _LOG_LINES = 20
@@ -61,7 +70,7 @@ WantedBy=multi-user.target
 
 
 class SwapError(Exception):
-    """The text is for the user. `output` is that of the command that failed."""
+    """A swap step failed. The message is meant for the user, and `output` is the failed command's output."""
 
     def __init__(self, message: str, output: str = "") -> None:
         super().__init__(message)
@@ -70,14 +79,15 @@ class SwapError(Exception):
 
 @dataclass(frozen=True)
 class Record:
-    """A swap.
+    """The persistent record of a swap.
 
     Attributes:
-        new: the name of the new program's folder; `previous` is that of the program to go back to.
-        command: the path of `hivemind` that leads through the link `current`.
-        config: the path of the daemon's settings.
-        unit: the text of the daemon's unit before the swap.
-        trials: how often the watcher has begun to try the new program.
+        new: the name of the new version's folder.
+        previous: the name of the folder to roll back to.
+        command: the path of the `hivemind` command, which resolves through the symlink `current`.
+        config: the path of the daemon's config file.
+        unit: the text of the daemon's systemd unit before the swap.
+        trials: how many times the watcher has started trying the new version.
     """
 
     state: str
@@ -98,7 +108,7 @@ class Record:
 
 
 def read_record(folder: Path) -> Record | None:
-    """Read the last swap; None if there was none. Raises SwapError."""
+    """Read the record of the last swap, or return None if there is none. Raises SwapError."""
     path = folder / "swap.json"
     try:
         stored = json.loads(path.read_bytes())
@@ -111,7 +121,7 @@ def read_record(folder: Path) -> Record | None:
 
 
 class Host:
-    """The machine's programs, clock and disk."""
+    """The watcher's access to the machine: running commands, reading the clock and writing files."""
 
     units = Path("/etc/systemd/system")
 
@@ -138,14 +148,14 @@ class Host:
         time.sleep(_LOOK_S)
 
     def read_command_line(self, pid: str) -> str:
-        """Return the arguments of a process, each ended by NUL; "" if it has ended."""
+        """Return a process's NUL-terminated arguments, or "" if it has exited."""
         try:
             return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
         except (FileNotFoundError, ProcessLookupError):
             return ""
 
     def write(self, path: Path, text: str, mode: int = 0o644) -> None:
-        """Replace a file durably, so that a crash leaves either the old or the new one."""
+        """Replace a file atomically and durably, so that a crash leaves either the old or the new content."""
         unfinished = path.with_name(f".{path.name}.unfinished")
         with open(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "w", encoding="utf-8") as file:
             file.write(text)
@@ -154,7 +164,7 @@ class Host:
         _rename(unfinished, path)
 
     def link(self, path: Path, target: str) -> None:
-        """Replace a symbolic link, as `write` replaces a file."""
+        """Replace a symbolic link atomically and durably."""
         unfinished = path.with_name(f".{path.name}.unfinished")
         unfinished.unlink(missing_ok=True)
         unfinished.symlink_to(target)
@@ -171,14 +181,14 @@ def _rename(source: Path, target: Path) -> None:
 
 
 class Watcher:
-    """The swaps of the programs in `folder`. Its methods raise SwapError and OSError."""
+    """Performs swaps between the versions installed in `folder`. Methods may raise SwapError or OSError."""
 
     def __init__(self, folder: Path, host: Host) -> None:
         self._folder = folder
         self._host = host
 
     def begin(self, new: str, previous: str, digest: str, command: str, config: str) -> None:
-        """Record a swap, and start the unit that carries it out. After an error, the daemon runs on as before."""
+        """Record a swap, and start the systemd unit that performs it. If this fails, the daemon is unaffected."""
         host = self._host
         self._refuse_second_swap()
         with self._lock():
@@ -188,18 +198,18 @@ class Watcher:
             host.write(self._folder / "watcher.py", Path(__file__).read_text(encoding="utf-8"))
             host.write(host.units / WATCHER, _UNIT.format(python=Path(sys.executable).resolve(), folder=self._folder))
             host.run("systemctl", "enable", WATCHER)
-            # The new program and the link that enables the unit may be only in memory so far.
+            # Flush to disk: the new version and the symlink that enables the unit may still be only in memory.
             host.run("sync", "-f", str(self._folder), str(host.units))
             self._save(record)
             try:
-                # The last swap's watcher may have given up the lock, but not ended yet.
+                # Use restart, because the previous swap's watcher may have released the lock but not exited yet.
                 host.run("systemctl", "restart", WATCHER)
             except SwapError as error:
                 self._save(replace(record, state=ROLLED_BACK, reason=f"its watcher does not start: {error}"))
                 raise
 
     def watch(self) -> None:
-        """Bring the recorded swap to its end, from whatever step it is at, and remove the watcher's unit."""
+        """Run the recorded swap to completion from its current step, and then remove the watcher's unit."""
         with self._lock():
             record = read_record(self._folder)
             if record is not None and record.state == TRYING:
@@ -210,18 +220,19 @@ class Watcher:
             (self._host.units / WATCHER).unlink(missing_ok=True)
             (self._folder / HEARTBEAT).unlink(missing_ok=True)
             self._host.run("systemctl", "daemon-reload")
-            # Last, so that a folder that cannot be removed does not keep the unit starting again.
+            # Do this last, so that a folder that cannot be removed does not make the unit restart forever.
             if record is not None and record.state == CONFIRMED:
                 self._remove_other_programs(record)
 
     def wait(self) -> Record:
-        """Return the swap when it has ended."""
+        """Wait until the swap has ended, and return its record."""
         while True:
-            # Asked first: the watcher may end the swap, and itself, between the two.
+            # Check this before reading the record, because the watcher may finish the swap and exit between the two.
             is_watched = self._is_watching()
             record = read_record(self._folder)
             if record is not None and record.is_final:
-                # The next command of a script must not find the watcher still cleaning up.
+                # Wait for the lock, so that a script's next command does not run while the watcher is still cleaning
+                # up.
                 with self._lock():
                     return record
             if record is None or not is_watched:
@@ -237,7 +248,7 @@ class Watcher:
         return self._ask(WATCHER, "ActiveState") in ("active", "activating")
 
     def _judge(self, record: Record) -> Record:
-        """Try the new program, and record whether it stays."""
+        """Try the new version, and record whether it is confirmed or must be rolled back."""
         try:
             if record.trials >= MOST_TRIALS:
                 raise SwapError(f"the verification of the new version was interrupted {record.trials} times")
@@ -246,7 +257,8 @@ class Watcher:
         except (SwapError, OSError) as error:
             log = self._read_log(record, error.output if isinstance(error, SwapError) else "")
             record = replace(record, state=ROLLING_BACK, reason=str(error), log=log)
-            # The new program may have filled the disk. Going back needs no space, and its own record raises the error.
+            # The new version may have filled the disk. The rollback needs no space, and saving its own record raises
+            # the error again.
             with suppress(OSError):
                 self._save(record)
             return record
@@ -281,7 +293,7 @@ class Watcher:
             return ""
 
     def _read_log(self, record: Record, output: str) -> tuple[str, ...]:
-        """Return the last lines of the daemon since the swap began, and then those of `output`."""
+        """Return the last lines of the daemon's journal since the swap began, followed by `output`."""
         # With --since, journalctl's --lines would give the first lines.
         options = ["--since", f"@{int(record.began_at_s)}", "--output", "cat", "--quiet"]
         try:
@@ -300,22 +312,22 @@ class Watcher:
             host.write(host.units / SERVICE, record.unit)
             host.run("systemctl", "daemon-reload")
         except (SwapError, OSError) as error:
-            # The new version's unit leads through the link `current`, too.
+            # Carry on: the new version's unit also runs the command through the symlink `current`.
             record = replace(record, reason=f"{record.reason}; the previous unit was not restored: {error}")
-        # A new program that fails at once has not even stopped the previous daemon.
+        # If the new version failed immediately, the previous daemon is still running and needs no restart.
         runs = host.read_command_line(self._ask(SERVICE, "MainPID"))
         if not runs.startswith(f"{self._folder / record.previous}/") or self._ask(SERVICE, "ActiveState") != "active":
             try:
                 host.run("systemctl", "restart", SERVICE, timeout_s=REJOIN_S)
             except SwapError as error:
-                # systemd goes on starting it, and there is nothing else to go back to.
+                # systemd keeps retrying, and there is no other version to roll back to.
                 record = replace(record, reason=f"{record.reason}; the previous version did not start either: {error}")
         return self._save(replace(record, state=ROLLED_BACK))
 
     def _remove_other_programs(self, record: Record) -> None:
         kept = {record.new, record.previous, (self._folder / "current").resolve().name}
         for path in self._folder.iterdir():
-            # `unpack` names its unfinished folder by its pid.
+            # `unpack` names its temporary folder after its pid.
             is_unpacking = path.name.startswith(".new-") and self._host.read_command_line(path.name[len(".new-") :])
             if path.is_dir() and not path.is_symlink() and path.name not in kept and not is_unpacking:
                 with suppress(FileNotFoundError):
@@ -325,7 +337,7 @@ class Watcher:
         return self._host.run("systemctl", "show", "--property", name, "--value", unit)
 
     def _save(self, record: Record) -> Record:
-        # It has lines of the daemon's log.
+        # Keep the file private, because it contains lines from the daemon's log.
         self._host.write(self._folder / "swap.json", json.dumps(asdict(record), indent=1), 0o600)
         return record
 

@@ -1,15 +1,15 @@
-"""A node's cluster membership, from creating or joining the cluster to leaving or removal.
+"""A node's cluster membership, from creating or joining the cluster to leaving or being removed.
 
-obtain.py       the identity at a start: the existing one, or a new one by founding or joining
-founder.py      elects the founder among machines with the same settings; bootstrap.py: lets them find each other
-founding.py     the first node creates the cluster's CA, keys and admin
-joining.py      the new node's side of joining; admitting.py: the member's side
-seeds.py        checks at a later start that the settings name the node's own cluster
-clones.py       keeps a daemon out if another machine is running with its identity
-first_steps.py  what remains to be done once Raft runs; kept on disk, so that a crash in between is harmless
-presence.py     announces the daemon's start and its restarts
-shutdown.py     hands volumes over to their copies before the machine shuts down
-leaving.py      drains and removes this node, at the user's request
-removal.py      notices that others have removed this node
-errors.py       the error that ends a daemon; listening.py: raises it for ports that cannot be bound
+obtain.py       loads the node's identity at startup, or gets a new one by bootstrapping or joining
+founder.py      elects which of several identically configured machines bootstraps; bootstrap.py: their discovery
+founding.py     creates the cluster's CA, keys and admin user on the first node
+joining.py      the new node's side of a join; admitting.py: the existing member's side
+seeds.py        checks on later starts that the configured join addresses belong to the node's own cluster
+clones.py       keeps a daemon out of the cluster if another machine is running with its identity
+first_steps.py  the setup that remains once Raft is running; stored on disk to survive a crash
+presence.py     announces the daemon's starts and restarts
+shutdown.py     hands volumes over to their mirrors before the machine shuts down
+leaving.py      drains and removes this node at the user's request
+removal.py      detects that other nodes have removed this node
+errors.py       the error that terminates a daemon; listening.py: raises it for ports that cannot be bound
 """

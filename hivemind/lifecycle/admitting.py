@@ -1,4 +1,4 @@
-"""The member's side of joining: checks the secret, signs the certificate, and proposes the new node to the cluster."""
+"""Admits a new node to the cluster: checks its join secret, signs its certificate, and adds it through Raft."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class _Body(Struct, frozen=True):
 
 
 class _Request(Struct, frozen=True):
-    """Sent by a node that has proved nothing yet."""
+    """A join request from a node that has not been authenticated yet."""
 
     node_id: str
     secret: str
@@ -46,12 +46,12 @@ class _Request(Struct, frozen=True):
 
 
 class Admissions:
-    """Registered as the peer channel's join handler.
+    """Handles the join requests that arrive on the peer channel.
 
     Args:
         identity: returns this node's current identity.
-        voters: returns the current voters.
-        voteless: returns when a node is not a voter.
+        voters: returns the current Raft voters.
+        voteless: waits until the given node is not a voter.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class Admissions:
         self._voteless = voteless
 
     async def admit(self, address: str, request: Any) -> dict[str, Any]:
-        """Answers a new node at `address`.
+        """Handle a join request from a new node at `address`, and return its certificate and the cluster's keys.
 
         Raises:
             PeerRefusal: ``denied`` (wrong secret), ``invalid``, ``conflict``, or ``unavailable`` (try again).
@@ -114,7 +114,9 @@ class Admissions:
         return answer
 
     async def vouch(self, address: str, request: Any) -> dict[str, Any]:
-        """Proves to a new node at `address`, which has the join secret but no token, that this cluster has it, too.
+        """Prove to a new node that this cluster knows the join secret.
+
+        This is for a node at `address` that has the secret but no join token.
 
         Raises:
             PeerRefusal: ``invalid``, or ``unavailable`` (try again).
@@ -126,7 +128,7 @@ class Admissions:
         return vouching(request, Vouch(member=True), token)
 
     def _token(self, asked: _Request, address: str) -> JoinToken:
-        """The join token that has the secret. Raises PeerRefusal if there is none, or it cannot be used any more."""
+        """Return the join token that matches the request's secret. Raises `PeerRefusal` if no usable token does."""
         tokens = self._fsm.state.join_tokens.values()
         token = next((each for each in tokens if secret_matches(asked.secret, each.secret_hash)), None)
         if token is None:
@@ -138,7 +140,7 @@ class Admissions:
         return token
 
     async def _propose(self, command: AddNode | UseJoinToken, node_id: str) -> None:
-        """Raises PeerRefusal."""
+        """Commit a command for the join. Raises `PeerRefusal` if it is rejected or cannot be committed."""
         try:
             committed = await self._proposer.propose(command, timeout_s=_PROPOSE_TIMEOUT_S)
         except ConsensusError as error:

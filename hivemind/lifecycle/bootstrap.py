@@ -1,7 +1,7 @@
-"""Lets machines with the same settings find each other and agree who founds their cluster (`founder` decides).
+"""Peer discovery for cluster bootstrap: identically configured machines find each other and form a cluster.
 
-Until then each listens on its peer port, with a certificate of its own throwaway CA. `peer.vouch` says why their
-answers can be trusted.
+The `founder` module decides which machine creates the cluster. Until then, each machine listens on its peer port with a
+certificate from its own throwaway CA. `peer.vouch` explains why the responses can be trusted.
 """
 
 from __future__ import annotations
@@ -49,13 +49,14 @@ ASK_AGAIN_S = 0.5
 
 @asynccontextmanager
 async def agreed(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncIterator[Found | Join]:
-    """Waits until it is clear whether this machine founds the cluster or joins it.
+    """Wait until it is decided whether this machine creates the cluster or joins it, and yield the decision.
 
-    Inside the block it still answers the others as a machine without a cluster: the founder may lose its data and ask
-    again.
+    Inside the block, this machine keeps responding to the others as a machine without a cluster, because the
+    bootstrapping machine may lose its data and ask again.
 
     Raises:
-        StartupError: the other machines have other settings, or the peer port is taken. Perhaps in a group.
+        StartupError: the other machines have different settings, or the peer port is in use. May be wrapped in an
+            exception group.
     """
     us = _Unfounded(config, node_id, join_secret)
     async with trio.open_nursery() as nursery:
@@ -66,10 +67,10 @@ async def agreed(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncI
 
 
 async def member_token(config: DaemonConfig, node_id: str, join_secret: str) -> JoinToken:
-    """The token of the cluster that a member among `join` vouches for. Waits for a member.
+    """Wait for a cluster member among the `join` addresses to authenticate, and return its cluster's join token.
 
     Raises:
-        StartupError: all have another secret.
+        StartupError: the other machines have a different cluster secret.
     """
     us = _Unfounded(config, node_id, join_secret)
     while True:
@@ -83,7 +84,7 @@ async def member_token(config: DaemonConfig, node_id: str, join_secret: str) -> 
 
 
 class _Unfounded:
-    """This machine while it has no cluster."""
+    """This machine's side of the bootstrap protocol, while it has no cluster."""
 
     def __init__(self, config: DaemonConfig, node_id: str, join_secret: str) -> None:
         self._config = config
@@ -116,7 +117,7 @@ class _Unfounded:
             await trio.sleep(ASK_AGAIN_S)
 
     async def ask_all(self, seeds: Iterable[Address]) -> dict[Address, Answer]:
-        """The answers of all machines but this one."""
+        """Query all seed addresses except this machine's own, and return their responses."""
         answers: dict[Address, Answer] = {}
 
         async def ask(seed: Address) -> None:
@@ -130,7 +131,7 @@ class _Unfounded:
         return answers
 
     async def _ask(self, seed: Address) -> Answer | None:
-        """None where this machine itself has answered."""
+        """Query one seed address. Return None if the address turns out to be this machine's own."""
         try:
             vouch, token = await request_vouch(seed, self._join_secret, node_id=self._node_id)
             if token is None and vouch.member:
@@ -153,7 +154,10 @@ class _Unfounded:
         return IsUnfounded() if vouch.seeds == self._vouch.seeds else Differs("join")
 
     async def _derive_marked_secret(self) -> str:
-        """A cluster that 0.6.0 or earlier founded has kept the byte-order mark of its `cluster_secret_file`."""
+        """Return the join secret derived from the cluster secret with a leading byte-order mark.
+
+        Clusters created by 0.6.0 or earlier kept the byte-order mark of their `cluster_secret_file`.
+        """
         if not self._marked_secret:
             self._marked_secret = await trio.to_thread.run_sync(join_secret_of, f"\ufeff{self._config.cluster_secret}")
         return self._marked_secret
@@ -169,7 +173,7 @@ class _Unfounded:
 
 
 def _throwaway(node_id: str, join_secret: str) -> tuple[Identity, JoinToken]:
-    """An identity that no cluster accepts, and the token that names its CA."""
+    """Create a temporary identity that no cluster accepts, and a join token for its CA."""
     now_s = time.time()
     ca = ClusterCA.make(UNFOUNDED, now_s=now_s)
     key_pem = make_key()

@@ -1,8 +1,8 @@
-"""Keeps a daemon out of its cluster if another machine is running with the same identity.
+"""Keeps a cloned machine out of the cluster while another machine runs with the same node identity.
 
-The members detect that in the hello of each connection (`hivemind.cluster.duplicates`). A starting daemon greets them
-and its own former address before it listens, votes or starts a container. A file records the refusal, so that a clone
-does not replace its original when that one restarts.
+Members detect duplicates during each connection's handshake (`hivemind.cluster.duplicates`). Before a starting daemon
+listens, votes or starts a container, it performs this handshake with the members and with its own previous address. A
+rejection is recorded in a file, so that the clone cannot take over when the original restarts.
 """
 
 from __future__ import annotations
@@ -32,24 +32,29 @@ FILE = Path("membership/duplicate")
 _MAX_MEMBERS = 5
 _MOVED_TIMEOUT_S = PROBE_TIMEOUT_S + 2.0
 _UNMOVED_TIMEOUT_S = 1.0
-"""Short, because a restarted daemon must renew its leases. The members check its later connections too."""
+"""Check timeout if the node's address is unchanged.
+
+It is short, because a restarted daemon must renew its leases. The members also check its later connections.
+"""
 _OTHERS_S = 0.1
-"""How long a daemon at its usual address waits for the others once a member has accepted it."""
+"""How long a daemon whose address is unchanged waits for the remaining members after the first accepts it."""
 _RETRY_S = 1.0
 
 
 async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: Mapping[str, Address]) -> None:
-    """Return if no other daemon of this node is found, and none was before. Call it before this daemon listens.
+    """Refuse to start if another daemon has this node's identity, or had it at an earlier start.
+
+    Call this before the daemon starts listening.
 
     Args:
-        nodes: the members to ask, the best ones first, and this node's last known address.
+        nodes: the members to ask, in order of preference, and this node's last known address.
 
     Raises:
-        StartupError: this daemon must stay out.
+        StartupError: this daemon is a clone.
     """
     recorded = await trio.to_thread.run_sync(_read_refusal, data_dir)
     while True:
-        # A known clone asks too, so that the alert is raised again while it exists.
+        # A known clone still contacts the members, so that the alert is raised again for as long as it exists.
         refusal = await _ask(identity, claim, nodes)
         if isinstance(refusal, NodeDuplicated):
             await stay_out(data_dir, refusal.reason)
@@ -62,7 +67,7 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
 
 
 async def _ask(identity: Identity, claim: Claim, nodes: Mapping[str, Address]) -> NameInUse | None:
-    """Return the most definite refusal of the nodes; None if there is none."""
+    """Handshake with the nodes, and return the most definitive rejection, or None if there is none."""
     refusals: list[NameInUse] = []
     trust, former = Trust(identity), nodes.get(identity.node_id)
     has_moved = former != claim.address
@@ -93,7 +98,10 @@ async def _ask(identity: Identity, claim: Claim, nodes: Mapping[str, Address]) -
 
 
 async def _has_same_key(identity: Identity, address: Address) -> bool:
-    """Recognise the original of an old snapshot, whose certificate has expired. TLS proves that it has the key."""
+    """Return whether the daemon at `address` has this node's private key, as proven by TLS.
+
+    This recognizes the original machine when this one is an old snapshot whose certificate has expired.
+    """
     try:
         met = await meet(address, node_id=identity.node_id)
     except PeerError:
@@ -102,7 +110,7 @@ async def _has_same_key(identity: Identity, address: Address) -> bool:
 
 
 async def stay_out(data_dir: Path, fact: str) -> NoReturn:
-    """Record that this daemon was refused as a duplicate, and raise StartupError."""
+    """Record that this daemon was rejected as a duplicate, and raise `StartupError`."""
     await trio.to_thread.run_sync(_write_refusal, data_dir, fact)
     raise StartupError(_explain(data_dir, fact))
 
@@ -128,7 +136,10 @@ def _write_refusal(data_dir: Path, fact: str) -> None:
 
 
 def readmit(data_dir: Path) -> bool:
-    """Let the next daemon try again. Returns False if it was not kept out. Blocks. Raises OSError."""
+    """Clear a recorded rejection, so that the next daemon may try again. Return False if there was none.
+
+    Does blocking I/O, and may raise `OSError`.
+    """
     if _read_refusal(data_dir) is None:
         return False
     (data_dir / FILE).unlink()

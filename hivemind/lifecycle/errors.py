@@ -1,5 +1,5 @@
-"""The error that ends a daemon with a text for its user."""
+"""The fatal error that terminates the daemon with a message for the user."""
 
 
 class StartupError(Exception):
-    """The daemon cannot start, or cannot go on; the text is for the user."""
+    """The daemon cannot start or cannot continue. The message is written for the user."""

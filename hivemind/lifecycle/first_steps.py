@@ -1,7 +1,7 @@
-"""What a new node must still do once it has its identity.
+"""Stores the setup steps that remain after a new node has obtained its identity.
 
-The file is written before the identity, and removed when all is done. So a daemon that dies in between continues at its
-next start.
+The file is written before the identity, and deleted when all steps are done. A daemon that crashes in between therefore
+resumes at its next start.
 """
 
 from __future__ import annotations
@@ -18,22 +18,25 @@ FILE = "first-steps.msgpack"
 
 
 class StartAsFounder(Struct, frozen=True, tag="Found"):
-    """Start Raft as its only voter, and propose the founding command."""
+    """Start Raft with this node as the only voter, and propose the command that creates the cluster."""
 
     command: FoundCluster
 
 
 class StartAsLearner(Struct, frozen=True, tag="Learn"):
-    """Start Raft as a learner of `voters`. `peers`: (node id, address, peer port) of the members to gossip with."""
+    """Start Raft as a learner that follows `voters`.
+
+    `peers` lists the members to gossip with, as (node id, address, peer port).
+    """
 
     voters: list[str]
     peers: list[tuple[str, str, int]]
 
 
 class StartFromBackup(Struct, frozen=True, tag="Restored", omit_defaults=True):
-    """Start Raft on the log that was made from a backup of the cluster `previous`, and become the only member.
+    """Start Raft on a log restored from a backup of the cluster `previous`, with this node as the only member.
 
-    The node gets `labels`, so that apps which selected the lost nodes can run on it.
+    The node gets `labels`, so that apps that selected the lost nodes can run on it.
     """
 
     previous: str = ""
@@ -45,12 +48,12 @@ _decoder: msgspec.msgpack.Decoder[FirstSteps] = msgspec.msgpack.Decoder(FirstSte
 
 
 def save(data_dir: Path, steps: FirstSteps) -> None:
-    """Durable when it returns."""
+    """Write the steps to disk, and flush them before returning."""
     durable.write(data_dir / FILE, msgspec.msgpack.encode(steps))
 
 
 def load(data_dir: Path) -> FirstSteps | None:
-    """None when nothing is left to do. Raises msgspec.DecodeError for a damaged file."""
+    """Return the remaining steps, or None if there are none. Raises `msgspec.DecodeError` for a damaged file."""
     try:
         data = (data_dir / FILE).read_bytes()
     except FileNotFoundError:

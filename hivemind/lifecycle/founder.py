@@ -1,11 +1,11 @@
-"""Which of several machines with the same settings founds their cluster. Pure.
+"""Decides which of several identically configured machines bootstraps the cluster. Does no I/O.
 
-Only one machine can: the first of the setting `join`, in alphabetical order. So two clusters are impossible when all
-start at once, and the others wait for it when it is late. It founds when more than half of the machines, itself among
-them, say that they belong to no cluster. Thus a founder that lost its data later joins the others again; it could found
-a second cluster only if most machines had lost theirs.
+Only one machine is eligible: the first entry of the `join` setting in sorted order. Machines that start simultaneously
+therefore cannot form two clusters, and the others wait if that machine is late. It bootstraps once a majority of the
+machines, including itself, report that they belong to no cluster. If it later loses its data, it therefore rejoins the
+others; it could create a second cluster only if a majority had lost their data.
 
-Etcd's static bootstrap needs a majority, too; Consul's `bootstrap_expect` waits for all machines.
+Etcd's static bootstrap also needs a majority, whereas Consul's `bootstrap_expect` waits for all machines.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ Address = tuple[str, int]
 
 
 class IsMember(Struct, frozen=True):
-    """It belongs to a cluster, which `token` admits to."""
+    """Response: the machine belongs to a cluster, which can be joined with `token`."""
 
     token: JoinToken
 
 
 class IsUnfounded(Struct, frozen=True):
-    """It belongs to no cluster, and has the same settings."""
+    """Response: the machine belongs to no cluster, and has the same settings as this one."""
 
 
 class Differs(Struct, frozen=True):
-    """It has another value for `setting`."""
+    """Response: the machine has a different value for `setting`."""
 
     setting: str
 
@@ -43,24 +43,24 @@ Answer = IsMember | IsUnfounded | Differs | NoAnswer
 
 
 class Found(Struct, frozen=True):
-    """Found the cluster."""
+    """Decision: bootstrap a new cluster."""
 
 
 class Join(Struct, frozen=True):
-    """Join by `token`, first at `members`."""
+    """Decision: join an existing cluster with `token`, trying `members` first."""
 
     token: JoinToken
     members: tuple[Address, ...]
 
 
 class Wait(Struct, frozen=True):
-    """Ask again. `reason` is for the user."""
+    """Decision: wait and ask again. `reason` is shown to the user."""
 
     reason: str
 
 
 class Refuse(Struct, frozen=True):
-    """Give up: waiting cannot help. `reason` is for the user."""
+    """Decision: give up, because waiting cannot help. `reason` is shown to the user."""
 
     reason: str
 
@@ -69,12 +69,12 @@ Decision = Found | Join | Wait | Refuse
 
 
 def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Address, Answer]) -> Decision:
-    """What a machine without a cluster does next.
+    """Decide whether a machine without a cluster should bootstrap, join, wait or give up.
 
     Args:
-        seeds: the setting `join`.
-        own: this machine's entry in it; None where it has none, and so only joins.
-        answers: those of all other entries.
+        seeds: the addresses in the `join` setting.
+        own: this machine's entry in `seeds`. None if it is not listed, in which case it can only join.
+        answers: the responses from all other entries.
     """
     for answer in answers.values():
         if isinstance(answer, IsMember):

@@ -1,4 +1,4 @@
-"""Creates a cluster with all its secrets."""
+"""Initializes a new cluster: generates its CA, keys, join secret and admin user."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ _PASSWORD_BYTES = 15
 
 
 class Founding(Struct, frozen=True):
-    """The founder's identity, and the command that founds the cluster. Only `admin_password` is the password itself:
-    the command has its hash."""
+    """The result of initializing a cluster: the first node's identity, and the command that creates the cluster.
+
+    `admin_password` is the plaintext password. The command contains only its hash.
+    """
 
     identity: Identity
     command: FoundCluster
@@ -44,12 +46,12 @@ async def found_cluster(
     network: Network | None = None,
     join_secret: str | None = None,
 ) -> Founding:
-    """Creates the CA, the keys, the join secret and the admin.
+    """Generate a new cluster's CA, keys, join secret and admin user.
 
     Args:
-        admin_password: None for a random one.
-        join_secret: None for a random one.
-        member_keys: those of another cluster, to go on opening its sealed secrets; empty for a new key.
+        admin_password: None to generate a random password.
+        join_secret: None to generate a random secret.
+        member_keys: another cluster's keys, so that its encrypted secrets stay readable. Empty to generate a new key.
     """
     cluster_id = secrets.token_hex(8)
     ca = ClusterCA.make(cluster_id, now_s=now_s, any_clock=True)
@@ -86,6 +88,6 @@ async def found_cluster(
 
 
 def join_token(cluster: Cluster, member_keys: Sequence[bytes]) -> JoinToken:
-    """The token with which a new node can join `cluster` now."""
+    """Return the token with which a new node can currently join `cluster`."""
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys)
     return JoinToken(ca.fingerprint, unseal(cluster.join_secret_sealed, *member_keys).decode())

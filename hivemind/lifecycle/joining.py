@@ -1,4 +1,4 @@
-"""The new node's side of joining: asks the seeds in turn until one admits or refuses it."""
+"""Joins a new node to a cluster: tries each seed address until a member admits or rejects the node."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ _TEMPORARY = frozenset({"unavailable", "busy", "internal"})
 
 
 class JoinRefused(Exception):
-    """A member refused this node, or belongs to another cluster than the token. Trying again would not help."""
+    """A member rejected this node, or is in a different cluster than the join token names. Retrying cannot help."""
 
 
 class Admission(Struct, frozen=True):
-    """A member's answer to a node that it admits."""
+    """A member's response to a successful join request: the new node's certificate, keys and peers."""
 
     cluster_id: str
     certificate_pem: str
@@ -46,12 +46,13 @@ class Admission(Struct, frozen=True):
 async def join_cluster(
     node_id: str, facts: NodeFacts, seeds: Sequence[tuple[str, int]], token: JoinToken, *, patience_s: float = 0.0
 ) -> tuple[Identity, Admission]:
-    """Tries until a member admits this node.
+    """Send join requests to the seeds until a member admits this node.
 
-    `patience_s`: how long the cluster may take to count this node's earlier daemon as lost, and to free its name.
+    Name conflicts are retried for `patience_s` seconds, which gives the cluster time to declare this node's previous
+    daemon lost and free its name.
 
     Raises:
-        JoinRefused: the text is the member's.
+        JoinRefused: a member rejected the node. The message has the member's reason.
     """
     key_pem = make_key()
     csr_pem = make_csr(key_pem, node_id)

@@ -1,7 +1,7 @@
-"""``hivemind leave``: drains this node, gives up its vote, and removes it from the cluster.
+"""Implements ``hivemind leave``: drains this node, gives up its Raft vote, and removes it from the cluster.
 
-Volumes with copies move to other nodes first, however long that takes. Other named volumes stay on the machine, because
-they have the user's data. So do images that no other node took.
+Replicated volumes move to other nodes first, however long that takes. Other named volumes stay on the machine, because
+they hold the user's data. Images that no other node accepted also stay.
 """
 
 from __future__ import annotations
@@ -47,9 +47,10 @@ _LOOK_PAUSE_S = 0.2
 
 
 class Leaving:
-    """`serve` accepts the request, and is registered as `SERVICE`; `run` carries it out.
+    """Takes this node out of the cluster on request.
 
-    `hand_over` gives to other nodes what only this one has. It is called when the node runs nothing any more.
+    `serve` accepts the request and is registered as `SERVICE`; `run` executes it. `hand_over` copies data that only
+    this node has to other nodes, and is called once the node runs no more tasks.
     """
 
     def __init__(
@@ -75,10 +76,10 @@ class Leaving:
         return self._asked.is_set()
 
     async def serve(self, peer: str, body: object) -> dict[str, str]:
-        """Returns before the node has left.
+        """Accept a request to leave, and return without waiting for the node to leave.
 
         Raises:
-            PeerRefusal: this is the last node and has tasks, or a volume that is to have copies cannot leave it.
+            PeerRefusal: this is the last node and it has tasks, or a replicated volume cannot move off it.
         """
         await trio.lowlevel.checkpoint()
         state = self._fsm.state
@@ -91,7 +92,7 @@ class Leaving:
         return {"message": f"node {self._node_id} drains and leaves"}
 
     async def run(self) -> None:
-        """Waits for the request; returns when the node has left the cluster."""
+        """Wait for a request to leave, and return once the node has left the cluster."""
         await self._asked.wait()
         while reason := await self._remove() if await self._drain() else "the node was activated":
             log.warning("leaving_given_up", reason=reason)
@@ -103,7 +104,10 @@ class Leaving:
         log.info("left", node=self._node_id)
 
     async def _remove(self) -> str:
-        """Have this node removed. If it has become the last one for the apps, it takes them back, and returns why."""
+        """Remove this node from the cluster, and return "".
+
+        If it has become the last node that can run the apps, end the drain instead and return the reason.
+        """
         state, node_id = self._fsm.state, self._node_id
         can_ask = state.feature_level >= FIELDS_SINCE[RemoveNode, "unless_last"]
         if not (reason := explain_last(state, node_id) if node_id in state.nodes else ""):
@@ -114,7 +118,10 @@ class Leaving:
         return reason
 
     async def _drain(self) -> bool:
-        """Give away all that others can take. Returns False if a user activates the node while it waits for volumes."""
+        """Move tasks, volumes, images and leadership to other nodes.
+
+        Return False if a user reactivates the node while it is waiting for its volumes to move.
+        """
         log.info("leaving", node=self._node_id)
         service_manager.leaving()
         await self._until_agreed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
@@ -128,11 +135,11 @@ class Leaving:
             log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])
         await self._hand_over()
         await self._until_another_leads()
-        # Meanwhile a writer may have been lost, whose copy is here.
+        # Check again: a writer whose mirror is on this node may have been lost in the meantime.
         return await self._until_volumes_moved()
 
     async def _until_volumes_moved(self) -> bool:
-        """Return True when no replicated volume or operation needs this node, or False when it no longer drains."""
+        """Wait until no replicated volume or operation needs this node. Return False if the drain is cancelled."""
         logged: list[str] = []
         try:
             while holds := self._list_holds():
@@ -148,7 +155,10 @@ class Leaving:
         return True
 
     def _note_wait(self) -> None:
-        """The leader raises an alert for a drain that waits long, but only this node knows that it is to leave."""
+        """Report a problem while an operation blocks leaving but not draining.
+
+        The leader alerts on drains that are blocked for long, but only this node knows that it is leaving.
+        """
         claims = list_node_conflicts(self._fsm.state, Step.LEAVE, self._node_id)
         if claim := next((each for each in claims if each.activity not in RULES[Step.DRAIN].waits), None):
             note_problem("leaving_waits", describe_wait(claim), again_s=math.inf)
@@ -156,7 +166,10 @@ class Leaving:
             end_problem("leaving_waits")
 
     def _list_holds(self) -> list[Hold]:
-        """A copy that no other node can replace does not hold this one: its writer has the data."""
+        """Return the volumes and operations that keep this node from leaving.
+
+        A mirror that no other node can replace does not block leaving, because its writer has the data.
+        """
         state = self._fsm.state
         if self._node_id not in state.nodes or not self._has_others():
             return []
@@ -166,8 +179,8 @@ class Leaving:
         return [*list_holds(state, self._node_id), *replaced, *(Hold("", describe_wait(each)) for each in claims)]
 
     async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> str:
-        """Return the cluster's refusal; "" if there is none."""
-        # The leader refuses the proposals of a removed node, such as the repetition of one whose answer came late.
+        """Propose the command until the cluster responds. Return the reason for a rejection, or ""."""
+        # Stop once removed: the leader rejects a removed node's proposals, including the retry of a slow one.
         while self._node_id not in self._fsm.state.removed_nodes:
             if (attempt := await try_command(self._proposer, command)).is_answered:
                 return attempt.problem
@@ -185,9 +198,9 @@ class Leaving:
             await self._fsm.watch.wait_past(index)
 
     async def _until_another_leads(self) -> None:
-        """Hands over the leadership: the leader that removes this node must also choose the voters afterwards.
+        """Transfer Raft leadership, because the leader that removes this node must also choose the voters afterwards.
 
-        If this node is the only voter, the orchestrator first makes another node a voter (orchestrator/voters.py).
+        If this node is the only voter, the orchestrator first promotes another node (orchestrator/voters.py).
         """
         while self._raft.is_leader and self._has_others():
             seen = self._raft.leadership
@@ -203,9 +216,9 @@ class Leaving:
         return any(node_id != self._node_id for node_id in self._fsm.state.nodes)
 
     async def _until_voteless(self) -> None:
-        """Returns when the leader has taken this node's vote away; the last node keeps its vote.
+        """Wait until the leader has removed this node from the Raft voters. The last node keeps its vote.
 
-        There is no time limit: if a node left while its vote still counted, the others might have no majority.
+        There is no timeout: if a node left while its vote still counted, the others might lose their quorum.
         """
         seen = self._raft.leadership
         while self._node_id in seen.voters and self._has_others():
@@ -216,13 +229,13 @@ class Leaving:
 
 
 def _has_free_host(state: State, volume: str) -> bool:
-    """Return whether the leader is going to choose a node for a further copy, which it may not have done yet."""
+    """Return whether a node is available for another mirror of the volume, even if none has been chosen yet."""
     group = state.volume_groups[state.group_by_volume[volume]]
     return any(list_free_hosts(state, group, Layout(state).make_hosts(group.volumes)))
 
 
 async def until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:
-    """Returns when the agent has removed the last container with `own_labels`."""
+    """Wait until the agent has removed the last container that has `own_labels`."""
     while True:
         try:
             if not await engine.list(own_labels):

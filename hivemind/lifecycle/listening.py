@@ -1,4 +1,4 @@
-"""Errors of bind(2) in words that name the address and the setting."""
+"""Turns bind(2) errors into startup errors that name the address and the setting to change."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from hivemind.lifecycle.errors import StartupError
 
 @contextmanager
 def listening(purpose: str, host: str, port: int) -> Iterator[None]:
-    """Raises StartupError where the block cannot bind `host`:`port`; `purpose` names the listener and its setting."""
+    """Convert a failure to bind `host`:`port` inside the block into a `StartupError`.
+
+    `purpose` names the listener and its setting in the message.
+    """
     try:
         yield
     except OSError as error:

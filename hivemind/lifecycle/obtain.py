@@ -1,4 +1,4 @@
-"""A node's identity at the start of its daemon: the existing one, or a new one by founding or joining."""
+"""Obtains the node's identity at daemon startup: loads the existing one, or creates or joins a cluster."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ from runtime.peers.errors import IdentityBroken, IdentityMissing, TokenInvalid
 log = structlog.get_logger()
 
 _VERDICT_S = 30.0
-"""How long after the grace of its restart a node counts as lost, at most."""
+"""Maximum time after a node's restart grace period until the cluster declares it lost."""
 _EXAMPLE_PASSWORD = "password"
-"""The API reference logs in with it, so clusters that are set up to run its examples must still start."""
+"""A weak password that is still accepted, because the examples in the API reference log in with it."""
 
 
 async def obtain_identity(
@@ -49,14 +49,17 @@ async def obtain_identity(
     announce: Callable[[str], None],
     now_s: Callable[[], float] = time.time,
 ) -> Identity:
-    """Loads the identity, or founds or joins a cluster. `first_steps` has what remains to be done afterwards.
+    """Load the node's identity, or get a new one by creating or joining a cluster.
+
+    Any setup that remains afterwards is stored through `first_steps`.
 
     Args:
-        boot_id: names this run of the daemon.
+        boot_id: identifies this run of the daemon.
         announce: shows the generated admin password to the user.
 
     Raises:
-        StartupError: the identity is damaged or that of another node, a member refused this node, or it is a clone.
+        StartupError: the identity is damaged or belongs to another node, a member rejected this node, or this machine
+            is a clone.
     """
     try:
         identity = await trio.to_thread.run_sync(Identity.load, config.data_dir)
@@ -94,8 +97,11 @@ async def obtain_identity(
 
 
 async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, now_s: float) -> None:
-    """Raises StartupError if this node is a clone, if `join` names another cluster, or if the certificate only seems
-    expired by a wrong clock."""
+    """Contact the known peers to verify that this node may start.
+
+    Raises `StartupError` if this node is a clone, if `join` points to another cluster, or if the certificate only
+    appears expired because the clock is wrong.
+    """
     addresses, expired = set(config.join), identity.expired(now_s)
     stored = {name: (address, port) for name, address, port in known_peers.load(config.data_dir)}
     others = {address for name, address in stored.items() if name != identity.node_id}
@@ -114,7 +120,7 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
         )
     if config.join:
         try:
-            # A token may have been left in the settings. It counts only for a node that knows no other members.
+            # A stale token may be left in the settings, so check it only if the node knows no other members.
             seeds.check_membership(identity, met, None if others else config.token, config.data_dir)
         except NotAMember as error:
             raise StartupError(f"join: {error}") from error
@@ -153,7 +159,7 @@ async def _new_identity(
 
 
 def _check_admin_password(password: str | None) -> None:
-    """Raises StartupError if the first admin's password is weak."""
+    """Raise `StartupError` if the initial admin password is weak."""
     if password == _EXAMPLE_PASSWORD:
         log.warning("admin_password_weak", advice="anybody can guess it: run `hivemind user password admin --own`")
     elif password is not None and (weakness := find_weakness(password, ADMIN)) is not None:
@@ -189,7 +195,7 @@ async def _found(
 
 
 async def _network(config: DaemonConfig) -> Network:
-    """The new cluster's ranges: the usual ones, or others where this machine has networks in these."""
+    """Choose the new cluster's IP ranges: the defaults, unless they overlap with this machine's networks."""
     own: tuple[ranges.OwnNetwork, ...] = ()
     try:
         own = await trio.to_thread.run_sync(netlink_reader.own_networks)

@@ -1,4 +1,4 @@
-"""Announces this daemon to the cluster: in gossip, when it has started, and before it restarts."""
+"""Announces this daemon to the cluster: joins gossip, and reports its startup and planned restarts."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ _ANNOUNCE_TIMEOUT_S = 1.5
 
 
 class Presence:
-    """Announces the starts and restarts of this node to the cluster.
+    """Announces this node's starts and restarts to the cluster.
 
     Args:
-        boot_id: names this run of the daemon.
-        list_not_serving: returns the field of that name for StartNode.
+        boot_id: identifies this run of the daemon.
+        list_not_serving: returns the ids of this node's tasks that are no longer serving, for `StartNode`.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Presence:
         self._rng = rng
 
     async def meet_peers(self, membership: Membership, addresses: AddressBook) -> None:
-        """Joins gossip through some of the known peers; tries until one answers."""
+        """Join gossip through a random sample of the known peers, retrying until one responds."""
         while others := addresses.others(self._node_id):
             chosen = self._rng.sample(sorted(others), min(len(others), _FIRST_PEERS))
             report = await membership.join([Peer(name, others[name]) for name in chosen])
@@ -73,12 +73,12 @@ class Presence:
         serving: trio.Event,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
-        """Reports this node as ready once its API is `serving`, and its replica has `caught_up`.
+        """Report this node as ready once its API is serving and its local state has caught up.
 
-        A founder first founds the cluster, and a restored node adds itself to it.
+        A bootstrapping node first creates the cluster, and a restored node first adds itself to the cluster.
 
         Raises:
-            StartupError: the cluster refuses this node.
+            StartupError: the cluster rejects this node.
         """
         if isinstance(steps, StartAsFounder):
             await insist(self._proposer, steps.command)
@@ -97,7 +97,7 @@ class Presence:
         log.info("node_ready", node=self._node_id, leader=self._raft.leader_id)
 
     async def announce_restart(self) -> None:
-        """Hands over the leadership, and asks the cluster to keep this node's tasks here for the restart grace."""
+        """Transfer Raft leadership, and ask the cluster to keep this node's tasks for the restart grace period."""
         if self._raft.is_leader and len(self._raft.voters) > 1:
             try:
                 await self._raft.transfer_leadership(timeout_s=_TRANSFER_TIMEOUT_S)

@@ -1,7 +1,7 @@
-"""Notices that this node was removed from the cluster: by its own log, or because all members refuse it.
+"""Detects that this node was removed from the cluster, from its Raft log or because all members reject it.
 
-The log alone is not enough. A removed node gets no more entries, so it may never read the one that removed it, and its
-containers would go on running beside their replacements.
+The log alone is not enough. A removed node receives no more entries, so it may never see the entry that removed it, and
+its containers would keep running alongside their replacements.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from hivemind.lifecycle.leaving import Leaving
 from hivemind.peer.removal_notices import RemovalNotices
 
 TURNED_AWAY_S = 5.0
-"""How long all members must refuse this node. One that lags behind may not know yet that it has joined again."""
+"""How long all members must reject this node. A lagging member may not know yet that the node has rejoined."""
 _LOOK_S = 2.0
 
 
 class Removal:
-    """`noticed` returns when this node was removed."""
+    """Watches for this node's removal from the cluster. `noticed` waits for it."""
 
     def __init__(self, fsm: StateMachine, cluster: ClusterView, leaving: Leaving, notices: RemovalNotices) -> None:
         self._fsm = fsm
@@ -30,7 +30,10 @@ class Removal:
         self._notices = notices
 
     async def noticed(self) -> str:
-        """The reason, for the user. Does not return while this node leaves by itself."""
+        """Wait until this node has been removed, and return the reason for the user.
+
+        Does not return while the node is leaving voluntarily.
+        """
         reasons: list[str] = []
         async with trio.open_nursery() as nursery:
             for source in (self._by_log, self._by_members):
@@ -42,7 +45,10 @@ class Removal:
         scope.cancel()
 
     async def _by_log(self) -> str:
-        """Waits for a leader first: the log that is replayed at a start may contain an earlier removal."""
+        """Wait for the removal to appear in the Raft log.
+
+        Catches up with the leader first, because the log replayed at startup may contain an earlier removal.
+        """
         await self._cluster.caught_up()
 
         def find_reason() -> str | None:
@@ -53,7 +59,10 @@ class Removal:
         return reason
 
     async def _by_members(self) -> str:
-        """Members count only while no leader is heard: a leader that accepts this node is right."""
+        """Wait until the members keep rejecting this node as removed.
+
+        Rejections count only while there is no known leader, because a leader that accepts this node is authoritative.
+        """
         while True:
             await trio.sleep(_LOOK_S)
             away_s = self._notices.refused_for_s(trio.current_time())

@@ -1,4 +1,4 @@
-"""Asks the nodes of the setting `join` whether a node with an identity belongs to their cluster."""
+"""Checks at startup that the seed nodes (the `join` setting) are in the same cluster as this node."""
 
 from __future__ import annotations
 
@@ -15,20 +15,25 @@ from hivemind.peer.vouch import UNFOUNDED
 from runtime.peers.errors import PeerError, TokenInvalid
 
 ANSWER_S = 2.0
-"""How long a start waits for an answer; all members may be down."""
+"""How long startup waits for a response. All members may be down."""
 _OTHERS_S = 0.2
-"""How long it waits for the others once a member has answered."""
+"""How long to wait for the remaining seeds after one member has responded."""
 
 Address = tuple[str, int]
 
 
 class NotAMember(Exception):
-    """The node belongs to another cluster than its settings say, or is a copy; the text is for the user."""
+    """The node belongs to a different cluster than its settings name, or is a clone.
+
+    The message is written for the user.
+    """
 
 
 async def meet_all(identity: Identity, addresses: Iterable[Address], *, timeout_s: float = ANSWER_S) -> dict[str, Met]:
-    """The answers of nodes that have a cluster, by HOST:PORT. Returns early when one of `identity`'s cluster has
-    answered."""
+    """Contact the addresses, and return the responses of the nodes that are in a cluster, by HOST:PORT.
+
+    Returns early once a node of `identity`'s cluster has responded.
+    """
     met: dict[str, Met] = {}
 
     async def ask(address: Address) -> None:
@@ -50,13 +55,13 @@ async def meet_all(identity: Identity, addresses: Iterable[Address], *, timeout_
 
 
 def check_membership(identity: Identity, met: Mapping[str, Met], token: str | None, data_dir: Path) -> None:
-    """Checks that the node of `identity`, in `data_dir`, belongs to the cluster that its settings name. Pure.
+    """Check that this node belongs to the cluster that its settings name. Does no I/O.
 
-    The answers of `met` decide. `token` counts only where there are none: it may have been left in the settings, and be
-    of a cluster from before a restore.
+    The responses in `met` decide. `token` is used only if there are none, because it may be a leftover in the settings
+    from before a restore.
 
     Raises:
-        NotAMember: the text says what to do.
+        NotAMember: the node is a clone or belongs to another cluster. The message says what to do.
     """
     node, cluster = identity.node_id, identity.cluster_id
     for where, other in met.items():
@@ -78,7 +83,10 @@ def check_membership(identity: Identity, met: Mapping[str, Met], token: str | No
 
 
 def clock_is_ahead(met: Iterable[Met], now_s: float) -> bool:
-    """Whether a running member's certificate has expired by `now_s` (Unix time). Members renew theirs in time. Pure."""
+    """Return whether `now_s` (Unix time) is past the expiry of a running member's certificate.
+
+    Members renew their certificates in time, so this means that the local clock is ahead.
+    """
     return any(other.certificate.not_valid_after_utc.timestamp() < now_s for other in met)
 
 

@@ -1,7 +1,8 @@
-"""Hands the volumes with copies that this node writes to other nodes, before its machine or its service stops.
+"""Moves the replicated volumes that this node writes to other nodes before the machine or service stops.
 
-The unit is ordered after the engine and the network, and systemd unmounts the storage pool after all services. So these
-still work while the daemon stops. A mere restart of the daemon moves nothing: its containers keep running.
+The systemd unit is ordered after the container engine and the network, and the storage pool is unmounted after all
+services, so all three still work while the daemon stops. A plain daemon restart moves nothing, because the containers
+keep running.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ from runtime.supervision.containment import contained
 log = structlog.get_logger()
 
 LONGEST_S = 90.0
-"""How long the shutdown waits for all handovers. It leaves room for a database that takes a minute to stop."""
+"""How long shutdown waits for all handovers. This allows for a database that takes a minute to stop."""
 LEADERLESS_S = 10.0
-"""How long it waits without a leader, as when all machines shut down at once."""
+"""How long shutdown waits without a leader, as when all machines shut down at once."""
 _REST_OF_STOP_S = 60.0
 """The unit's `TimeoutStopSec`, which the handovers must not use up."""
 _PROPOSE_S = 5.0
@@ -39,11 +40,11 @@ _LOOK_S = 0.5
 
 
 class Shutdown:
-    """`hand_over` is the first step of a daemon that stops.
+    """Hands this node's volumes over at shutdown. `hand_over` is the first step when the daemon stops.
 
     Args:
-        has_leader: whether this node knows a leader.
-        is_final: whether the machine or the service stops, so that no daemon follows soon.
+        has_leader: returns whether this node knows a leader.
+        is_final: returns whether the machine or the service is stopping, so that no new daemon will start soon.
     """
 
     def __init__(
@@ -62,16 +63,20 @@ class Shutdown:
         self._is_final = is_final
 
     async def hand_over(self) -> None:
-        """If no daemon follows, return when each group has another writer or cannot get one in time."""
+        """Move each replicated volume group to another writer, unless the daemon is merely restarting.
+
+        Return when every group has moved or cannot move in time.
+        """
         if not any(group.mirrors for group in self._list_written()) or not await self._is_final():
             return
         service_manager.delay_stop("handing volumes over to their replicas", LONGEST_S + _REST_OF_STOP_S)
-        # Only those of now: a node that shuts down, too, must not get its own back.
+        # Fix the list now: another node that is also shutting down must not get its own volumes back.
         volumes = [group.volumes[0] for group in self._list_written() if group.mirrors]
         async with trio.open_nursery() as nursery:
             for volume in volumes:
                 nursery.start_soon(self._move, volume)
-        # The next daemon could not tell that the moved data is unchanged, and would report it as a kept copy.
+        # Wait for the moved data to be deleted. The next daemon could not tell that it is unchanged, and would report
+        # it as retained data.
         with trio.move_on_after(_REMOVAL_S):
             while self._has_moved_data():
                 await self._fsm.watch.wait_past(self._fsm.watch.index)
@@ -98,7 +103,7 @@ class Shutdown:
             await self._cancel(volume, problem)
 
     async def _try_targets(self, volume: str) -> str:
-        """Return why the volume's group is still on this node; "" if it is not."""
+        """Try to move the volume's group to each suitable node in turn. Return "" on success, or else the reason."""
         tried: set[str] = set()
         problem = "no node with a complete replica is ready and can run its apps"
         while (group := self._find_written(volume)) is not None:
@@ -122,7 +127,7 @@ class Shutdown:
         return ""
 
     async def _wait_for_end(self, volume: str, handover: Handover) -> str:
-        """Return "" when the handover is finished or cancelled, or why it is no use to wait for that."""
+        """Wait until the handover finishes or is cancelled, and return "". If waiting is futile, return the reason."""
         led_at_s = trio.current_time()
         while (group := self._find_written(volume)) is not None and group.handover is not None:
             if group.handover.since_s != handover.since_s:
@@ -139,7 +144,7 @@ class Shutdown:
         return ""
 
     async def _cancel(self, volume: str, problem: str) -> None:
-        """Give up this shutdown's handover, which would otherwise stop the apps again after the reboot."""
+        """Cancel this shutdown's handover, which would otherwise stop the apps again after the reboot."""
         group = self._find_written(volume)
         if group is None or group.handover is None or group.handover.reason != "shutdown":
             return
@@ -150,6 +155,6 @@ class Shutdown:
 
 
 def _list_current_targets(state: State, group: VolumeGroup) -> list[str]:
-    """Return the nodes that need only an increment. A whole copy would hardly be done in time."""
+    """Return the target nodes that need only an incremental sync. A full copy is unlikely to finish in time."""
     current = list_intact_mirrors(state, group)
     return [each for each in list_targets(state, group, Layout(state).make_hosts(group.volumes)) if each in current]

@@ -1,4 +1,7 @@
-"""Turns a data directory into the first node of the cluster in a backup repository. All functions block."""
+"""Restore a cluster from a backup repository, by setting up a data directory as its first node.
+
+All functions block.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,9 @@ def restore_cluster(
     rehearsal: bool,
     reset_admin: bool,
 ) -> Restoration:
-    """Create the node, in place of an unused one. Its daemon then restores the stacks from `target`.
+    """Create the first node in `data_dir`, replacing an unused node.
+
+    Its daemon then restores the stacks from `target`.
 
     Raises:
         backup_file.PROBLEMS, ServiceError, AlreadyRunning, StartupError: `data_dir` cannot be used.
@@ -36,7 +41,7 @@ def restore_cluster(
     if isinstance(target, S3Target) and secret_key is not None:
         target = replace(target, secret_key_sealed=keys.seal(secret_key.encode()))
     elif isinstance(target, S3Target) and (policy := before.backup_policy) is not None:
-        # Credentials from this command's environment do not reach the service, so the stored ones stay.
+        # Keep the stored credentials, because those in this command's environment are not available to the service.
         old = policy.access.target
         if isinstance(old, S3Target) and (old.endpoint, old.bucket) == (target.endpoint, target.bucket):
             target = replace(target, access_key_id=old.access_key_id, secret_key_sealed=old.secret_key_sealed)

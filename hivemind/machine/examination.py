@@ -1,4 +1,4 @@
-"""Looks at this machine for `hivemind doctor`: before its daemon's first start, or while it runs. Changes nothing."""
+"""Run the read-only checks of `hivemind doctor` on this machine, with or without a running daemon."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def _ports(config: DaemonConfig) -> list[Finding]:
 
 
 def _taken(bind: str, port: int, protocol: str) -> str | None:
-    """Why this port cannot be bound; None if it can."""
+    """Return why the port cannot be bound, or None if it can."""
     family = socket.AF_INET6 if ":" in bind else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as probe:
         if protocol == "tcp":
@@ -126,7 +126,10 @@ def _owner(bind: str, port: int, protocol: str) -> str:
 
 
 async def _engine(config: DaemonConfig) -> tuple[list[Finding], str]:
-    """The findings, and Docker's address; "" if it is not used or does not answer."""
+    """Check the container engine.
+
+    Return the findings, and Docker's address, or "" if it is unused or unreachable.
+    """
     if config.runtime == "process":
         return [Finding("engine", Level.OK, "process: commands run on the machine itself, without containers")], ""
     engine = DockerEngine(Docker(config.docker_host))
@@ -190,7 +193,7 @@ def _isolation(config: DaemonConfig, docker_host: str, *, running: bool) -> list
 
 
 def _proxy() -> Finding:
-    """Whether HAProxy is there, which answers the domains of apps."""
+    """Check that HAProxy, which serves the domains of apps, is installed."""
     try:
         version = subprocess.run([find_program(), "-v"], capture_output=True, text=True, check=True).stdout
     except (ProxyError, subprocess.CalledProcessError) as error:
@@ -199,7 +202,7 @@ def _proxy() -> Finding:
 
 
 async def _clocks(config: DaemonConfig) -> dict[str, float]:
-    """How far this clock is ahead of those of the nodes in `join`, by the headers of their APIs."""
+    """Return how many seconds this clock is ahead of each node in `join`, using the Date headers of their APIs."""
     ahead_s: dict[str, float] = {}
 
     async def compare(host: str) -> None:
@@ -214,10 +217,10 @@ async def _clocks(config: DaemonConfig) -> dict[str, float]:
 
 
 def _ahead_s(host: str, config: DaemonConfig) -> float | None:
-    """None where no API answers."""
+    """Return how many seconds this clock is ahead of the host's, or None if its API does not respond."""
     connection = HTTPConnection(host, config.api_port, timeout=_ANSWER_S)
     if config.public_scheme == "https":
-        # Only the time is read, and a clock that is wrong makes certificates invalid.
+        # Skip verification: only the time is read, and a wrong clock would make certificates look invalid.
         context = ssl._create_unverified_context()
         connection = HTTPSConnection(host, config.api_port, timeout=_ANSWER_S, context=context)
     try:
@@ -231,7 +234,7 @@ def _ahead_s(host: str, config: DaemonConfig) -> float | None:
 
 
 def _address(config: DaemonConfig) -> list[Finding]:
-    """Judge the link to the other nodes."""
+    """Check that an interface has the advertised address, and check its MTU."""
     link, inner = find_link(config.advertise), own_address(config.bind)
     found = [] if link else [findings.missing_address(config.advertise, inner)]
     if link := link or find_link(inner):
@@ -250,13 +253,13 @@ def _disk(data_dir: Path) -> list[Finding]:
 
 def _examine_pool(config: DaemonConfig, docker_host: str) -> Finding:
     directory = choose_directory(config.data_dir, config.pool_dir)
-    # Another user learns nothing about the pool of root's daemon.
+    # Only root can inspect the storage pool of root's daemon.
     has_data = os.geteuid() == 0 and may_have_data(directory)
     return findings.pool(str(directory), support.examine(directory, docker_host), has_data=has_data)
 
 
 def _examine_engine_disks(info: EngineInfo) -> list[Finding]:
-    """Judge the disks of the engine's data and images, if they are on this machine and not for root only."""
+    """Check the disks that hold the engine's data and images, if they are local and accessible to this user."""
     advice = {info.data_root: "move the engine's data to a larger disk"}
     images = find_image_root(info)
     if images is not None and not images.is_relative_to(info.data_root):
@@ -269,7 +272,7 @@ def _examine_engine_disks(info: EngineInfo) -> list[Finding]:
 
 
 def _sync_time(folder: Path) -> float | None:
-    """The median time of a small durable write."""
+    """Measure the median time of a small synced write, in seconds. Return None if `folder` is not writable."""
     times = []
     try:
         with tempfile.TemporaryFile(dir=folder) as file:
@@ -285,7 +288,7 @@ def _sync_time(folder: Path) -> float | None:
 
 
 async def _others(config: DaemonConfig) -> list[Finding]:
-    """Which nodes answer at the addresses of `join`."""
+    """Check which nodes respond at the `join` addresses."""
     found: dict[tuple[str, int], Finding] = {}
 
     async def ask(seed: tuple[str, int]) -> None:

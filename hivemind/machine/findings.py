@@ -1,4 +1,4 @@
-"""Turns what `examination` has measured into findings, each with what to do about it. Pure."""
+"""Turn the measurements of `hivemind doctor` into findings, each with a severity and advice. Does no I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MIN_MTU = 1280
 MIN_DOCKER = (20, 10)
 MIN_HAPROXY = (2, 6)
 VRRP = (0, "112")
-"""keepalived's IP protocol, which has no ports."""
+"""The pseudo-port for VRRP, keepalived's IP protocol, which has no port numbers."""
 MAX_CLOCK_DIFFERENCE_S = 30.0
 _CLOCK_ADVICE = (
     "`apt install systemd-timesyncd`, or another NTP client. Certificates and tokens need a clock that is accurate to"
@@ -27,16 +27,19 @@ _CLOCK_ADVICE = (
 )
 _IMAGE_BYTES = 1 << 30
 SLOW_SYNC_S = 0.02
-"""Each change of the cluster waits for the disks of most voters."""
+"""The threshold for a slow disk sync. Every cluster change waits for the disks of a majority of voters."""
 
 Port = tuple[int, str]
-"""The number, and tcp or udp."""
+"""A port number and its protocol, tcp or udp."""
 
 _DAEMON = "a Hivemind daemon"
 
 
 class Level(StrEnum):
-    """A node cannot run, or not as expected, with a PROBLEM; a NOTE is for the operator to judge."""
+    """The severity of a finding.
+
+    With a PROBLEM, the node cannot run or will misbehave. A NOTE is for the operator to evaluate.
+    """
 
     OK = "ok"
     NOTE = "note"
@@ -44,7 +47,7 @@ class Level(StrEnum):
 
 
 class Finding(Struct, frozen=True):
-    """`advice` is empty where nothing is to be done."""
+    """The result of one check. `advice` is empty if no action is needed."""
 
     check: str
     level: Level
@@ -53,7 +56,7 @@ class Finding(Struct, frozen=True):
 
 
 def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
-    """Whether credentials can travel to the API in clear text. `setting` is the value of `tls`."""
+    """Report whether credentials can reach the API unencrypted. `setting` is the value of the `tls` setting."""
     if has_certificate or setting == "auto":
         return Finding("tls", Level.OK, "the API accepts only TLS")
     if setting == "required":
@@ -68,11 +71,11 @@ def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
 
 
 def ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding]:
-    """Judge the ports that the daemon needs.
+    """Report whether the ports that the daemon needs are free.
 
     Args:
-        taken: why a wanted port cannot be bound.
-        wanted: the setting of each port.
+        taken: maps each unavailable port to the reason why it cannot be bound.
+        wanted: maps each required port to the name of its setting.
     """
     if not taken:
         return [Finding("ports", Level.OK, f"{port_list(wanted)} are free")]
@@ -83,7 +86,7 @@ def ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> list[Finding
 
 
 def name_program(name: str, arguments: Sequence[str]) -> str:
-    """Return the `name` of a process, or for a daemon of Hivemind, which may be called python, say that it is one."""
+    """Return a process's `name`, or "a Hivemind daemon" if it is one, since that may be named python."""
     is_daemon = any(a.rpartition("/")[2] == "hivemind" and b == "daemon" for a, b in pairwise(arguments))
     return _DAEMON if is_daemon else name
 
@@ -125,7 +128,10 @@ def engine(name: str, version: str) -> Finding:
 
 
 def open_files(name: str, version: str, *, has_own_default: bool) -> list[Finding]:
-    """Docker 29 comes with containerd 2.1.5, whose service no longer raises the limit that containers inherit."""
+    """Warn about the low open-files limit of containers under Docker 29 and later.
+
+    Docker 29 ships containerd 2.1.5, whose service no longer raises the limit that containers inherit.
+    """
     if name != "docker" or has_own_default or tuple(map(int, re.findall(r"\d+", version)[:1])) < (29,):
         return []
     text = f"with Docker {version}, containers may get only 1,024 open files, instead of 1,048,576 with older versions"
@@ -134,7 +140,7 @@ def open_files(name: str, version: str, *, has_own_default: bool) -> list[Findin
 
 
 def snap(data_root: str) -> list[Finding]:
-    """Recognize Docker's snap by `data_root`, the engine's directory."""
+    """Warn if Docker is installed as a snap, which is detected from its data directory `data_root`."""
     if not data_root.startswith("/var/snap/"):
         return []
     text = "Docker is a snap, which cannot mount most paths outside of /home"
@@ -142,11 +148,11 @@ def snap(data_root: str) -> list[Finding]:
 
 
 def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
-    """Judge the machine's clock.
+    """Report whether the machine's clock is accurate.
 
     Args:
-        synchronised: None where the kernel does not say.
-        ahead_s: how far this clock is ahead of those of other nodes, by their addresses.
+        synchronised: whether the kernel considers the clock synchronised, or None if unknown.
+        ahead_s: how many seconds this clock is ahead of other nodes' clocks, by their addresses.
     """
     wrong = {node: seconds for node, seconds in ahead_s.items() if abs(seconds) > MAX_CLOCK_DIFFERENCE_S}
     if wrong:
@@ -164,8 +170,8 @@ def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
 
 
 def disk(place: str, measured: Disk, other: str) -> Finding:
-    """`other`: what to do besides freeing space."""
-    # A small disk counts as full only when it is nearly so, but an image needs more than that.
+    """Report a disk's free space. `other` is the advice to give as an alternative to freeing space."""
+    # A small disk counts as full only when very little is left, but an image needs more than that.
     room = min(measured.room, 2 * measured.free / _IMAGE_BYTES)
     if room >= 2:
         return Finding("disk", Level.OK, f"{measured} at {place}")
@@ -179,7 +185,10 @@ def disk(place: str, measured: Disk, other: str) -> Finding:
 
 
 def sync(place: str, sync_s: float | None) -> list[Finding]:
-    """`sync_s`: how long a small write takes to reach the disk; None where nothing can be written."""
+    """Report a slow or unwritable disk.
+
+    `sync_s` is the time of a small synced write, or None if writing failed.
+    """
     if sync_s is None:
         return [Finding("disk", Level.PROBLEM, f"{place} is not writable", "run as root, or set data_dir")]
     if sync_s <= SLOW_SYNC_S:
@@ -189,7 +198,10 @@ def sync(place: str, sync_s: float | None) -> list[Finding]:
 
 
 def proxy(version: str, problem: str = "") -> Finding:
-    """`version`: the output of `haproxy -v`; "" if there is none, because of `problem`."""
+    """Report whether HAProxy is usable.
+
+    `version` is the output of `haproxy -v`, or "" if `problem` prevented it.
+    """
     found = re.search(r"version (\d+)\.(\d+)\S*", version)
     if found is None:
         return Finding("domains", Level.NOTE, f"this machine would not serve app domains: {problem or version}")
@@ -207,7 +219,10 @@ def keepalived(*, is_installed: bool) -> Finding:
 
 
 def pool(place: str, support: Support, *, has_data: bool) -> Finding:
-    """`has_data`: whether a pool was created in `place`. Without one, only some features are missing."""
+    """Report whether a storage pool can be used. `has_data` says whether one already exists in `place`.
+
+    If none exists, a lack of support only means that some features are unavailable.
+    """
     if not support.problem:
         kind = "a directory on btrfs" if support.kind == "path" else "a file on a loop device"
         return Finding("pool", Level.OK, f"the storage pool {'is' if has_data else 'would be'} {kind}, in {place}")
@@ -218,7 +233,7 @@ def pool(place: str, support: Support, *, has_data: bool) -> Finding:
 
 
 def bridge_filter(*, is_loaded: bool, is_running: bool) -> Finding:
-    """Whether the kernel has br_netfilter. `is_running`: the daemon runs, and so has tried to load it."""
+    """Report whether br_netfilter is loaded. If the daemon `is_running`, it has already tried to load it."""
     if is_loaded:
         return Finding("isolation", Level.OK, "br_netfilter is loaded; the daemon probes whether rules apply")
     if not is_running:
@@ -228,14 +243,14 @@ def bridge_filter(*, is_loaded: bool, is_running: bool) -> Finding:
 
 
 def git(path: str | None) -> Finding:
-    """`path`: of the program; None if there is none."""
+    """Report whether git, which pipelines need, is installed. `path` is its location, or None."""
     if path is None:
         return Finding("pipelines", Level.NOTE, "this node cannot run them without git", "`apt install git`")
     return Finding("pipelines", Level.OK, f"git, {path}")
 
 
 def lego(path: str | None) -> Finding:
-    """`path`: of the program; None if there is none."""
+    """Report whether lego, which wildcard certificates need, is installed. `path` is its location, or None."""
     if path is None:
         return Finding(
             "wildcards", Level.NOTE, "no lego, which only `domains.dns_provider` needs", "`apt install lego`"
@@ -250,7 +265,7 @@ def memory(total_bytes: int) -> Finding:
 
 
 def oom_protection(score: int) -> Finding:
-    """`score`: the running daemon's `oom_score_adj`."""
+    """Report whether the daemon is protected from the OOM killer. `score` is its `oom_score_adj`."""
     if score < 0:
         return Finding("oom", Level.OK, f"the kernel kills the daemon last (oom_score_adj {score})")
     text = f"the kernel may kill the daemon if memory runs out (oom_score_adj {score})"
@@ -258,12 +273,12 @@ def oom_protection(score: int) -> Finding:
 
 
 def reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
-    """Judge the resources that are reserved for the daemon and the system.
+    """Report whether memory and process IDs are reserved for the daemon and the system.
 
     Args:
-        planned: the limits of all containers together, by the settings.
-        present: the limits that the kernel shows.
-        outside: how many running containers are not covered by them.
+        planned: the combined limits for all containers, according to the settings.
+        present: the limits that the kernel actually enforces.
+        outside: the number of running containers that these limits do not cover.
     """
     advice = "give each app a `memory_limit` and a `pids_limit`"
     found = [Finding("reserve", Level.NOTE, f"it is not fully reserved: {each}", advice) for each in planned.problems]
@@ -291,7 +306,10 @@ def mtu(link: str, size: int) -> Finding:
 
 
 def missing_address(advertised: str, inner: str) -> Finding:
-    """`inner`: the machine's address on its default route."""
+    """Report that no interface has the advertised address.
+
+    `inner` is the machine's address on its default route.
+    """
     text = f"no interface has the address {advertised}, at which other nodes look for this one"
     advice = f"start its VPN, or correct `advertise`; with NAT, forward the node's ports from there to {inner}"
     return Finding("address", Level.NOTE, text, advice)

@@ -1,4 +1,4 @@
-"""The keepalived of this machine's node, as commands outside of the daemon see it."""
+"""Detect and stop this machine's keepalived, which holds floating addresses, from outside the daemon."""
 
 from __future__ import annotations
 
@@ -19,13 +19,16 @@ def runs_keepalived(data_dir: Path) -> bool:
 
 
 def release_addresses(data_dir: Path) -> None:
-    """End the keepalived of a node whose daemon has stopped, so that other nodes take over. Raises OSError."""
+    """Stop the keepalived of a node whose daemon has stopped, so that other nodes take over its addresses.
+
+    Raises OSError.
+    """
     if (folder := _find_folder(data_dir)) is not None:
         run_interruptible(remove_all, folder)
 
 
 def _find_folder(data_dir: Path) -> MemoryFolder | None:
-    """Return None if there is no node in `data_dir`, or none that this user can read."""
+    """Return keepalived's folder, or None if `data_dir` has no node that this user can read."""
     try:
         identity = Identity.load(data_dir)
     except (IdentityMissing, IdentityBroken):

@@ -1,4 +1,4 @@
-"""Looks for `hivemind doctor` at what protects the daemon from containers: its OOM score and the reserve."""
+"""Check for `hivemind doctor` how the daemon is protected from containers: OOM score and reservations."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from runtime.engine.reserve import Limits, ReserveSettings, plan_limits
 
 
 async def examine(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
-    """`docker_host` is "" if Docker is not used or does not answer; `daemon_pid` is None if no daemon runs."""
+    """Check the daemon's OOM score and the resources reserved for it.
+
+    `docker_host` is "" if Docker is unused or unreachable. `daemon_pid` is None if no daemon is running.
+    """
     score = [] if daemon_pid is None else [findings.oom_protection(oom_scores.read_score(daemon_pid))]
     return [*score, *await _examine_reserve(config, docker_host, daemon_pid)]
 

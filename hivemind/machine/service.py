@@ -1,4 +1,4 @@
-"""Installs and removes the daemon's systemd unit."""
+"""Install and remove the daemon's systemd unit."""
 
 from __future__ import annotations
 
@@ -34,33 +34,36 @@ _FIRST_CONFIG = """\
 
 
 class ServiceError(Exception):
-    """The unit was not installed or removed; the text is for the user."""
+    """The unit could not be installed or removed. The message is meant for the user."""
 
 
 def unit(config: Path, engine_unit: str = _DOCKER_UNIT) -> str:
-    """The unit's text. Its program is the running one. It starts `engine_unit`, too, unless that is ""."""
+    """Return the text of a systemd unit that runs this installation of Hivemind with the settings in `config`.
+
+    The unit also starts `engine_unit`, unless that is "".
+    """
     template = files(__package__).joinpath(NAME).read_text()
     values = {
         "@PROGRAM@": " ".join(map(_quoted, _program())),
         "@CONFIG@": _quoted(str(config)),
         "@ENGINE@": f" {engine_unit}".rstrip(),
     }
-    # In one pass, because a path may look like a placeholder.
+    # Replace in a single pass, because a path may look like a placeholder.
     return re.sub("|".join(values), lambda found: values[found[0]], template)
 
 
 def install(config: Path) -> DaemonConfig:
-    """Writes the unit, and the settings where there are none, and starts the service, also at each boot.
+    """Write the unit, then enable and start the service. Return the daemon's settings.
 
-    An existing service is restarted with the new unit. Returns the settings.
+    The config file is created if it is missing. An existing service is restarted with the new unit.
 
     Raises:
-        ServiceError, ConfigError: nothing was changed, or systemd did not start the service.
+        ServiceError, ConfigError: either nothing was changed, or systemd could not start the service.
     """
     _check_machine()
     if not config.exists():
         config.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-        # It is going to have secrets.
+        # Keep the file private, because it will contain secrets.
         config.touch(mode=0o600)
         config.write_text(_FIRST_CONFIG)
     settings = load({}, {}, config)
@@ -83,12 +86,14 @@ def stop_daemon(pid: int) -> None:
 
 
 def uninstall() -> None:
-    """Stops the service, its DNS standby and its keepalived, and removes the unit. The settings and the data stay.
+    """Stop the service, its standby DNS server and its keepalived, and remove the unit.
 
-    Waits for a node that leaves its cluster.
+    Settings and data are kept.
+
+    If the node is leaving its cluster, wait for that to finish first.
 
     Raises:
-        ServiceError: there is no unit, or systemd did not stop it.
+        ServiceError: there is no unit, or systemd could not stop it.
     """
     _check_machine()
     if not (UNITS / NAME).exists():
@@ -103,7 +108,7 @@ def uninstall() -> None:
 
 
 def _find_data_dir(unit_text: str) -> Path:
-    """Return the data-dir of the unit's daemon; the default one if its settings cannot be read."""
+    """Return the data directory of the unit's daemon, or the default if its settings cannot be read."""
     found = re.search(r"^ExecStart=.* --config (.+)$", unit_text, re.MULTILINE)
     try:
         config = None if found is None else Path(shlex.split(found[1])[0].replace("%%", "%").replace("$$", "$"))
@@ -113,7 +118,7 @@ def _find_data_dir(unit_text: str) -> Path:
 
 
 def runs_without_containers(settings: DaemonConfig) -> bool:
-    """Whether the service of these settings has the process engine, or is going to choose it."""
+    """Return whether a daemon with these settings uses, or will choose, the containerless process engine."""
     if settings.runtime != "auto" or settings.docker_host:
         return settings.runtime == "process"
     if memory := engine_memory.load(settings.data_dir):
@@ -122,7 +127,7 @@ def runs_without_containers(settings: DaemonConfig) -> bool:
 
 
 def _find_engine_unit(settings: DaemonConfig) -> str:
-    """The unit of the node's engine; "" for the process engine, and for an engine at an address of its own."""
+    """Return the systemd unit of the node's container engine, or "" for the process engine or a custom address."""
     if runs_without_containers(settings):
         return ""
     memory = engine_memory.load(settings.data_dir)
@@ -138,7 +143,7 @@ def _find_engine_unit(settings: DaemonConfig) -> str:
 
 
 def _last_words() -> str:
-    """The daemon's last line in the journal, without its own name; "" if there is none."""
+    """Return the daemon's last journal line without its "hivemind: " prefix, or "" if there is none."""
     options = ["--unit", NAME, "--identifier", "hivemind", "--lines", "1", "--output", "cat", "--quiet", "--no-pager"]
     done = subprocess.run(["journalctl", *options], capture_output=True, text=True, check=False)
     return done.stdout.strip().removeprefix("hivemind: ")
@@ -158,20 +163,20 @@ def _check_machine() -> None:
 def _program() -> list[str]:
     started = Path(sys.argv[0])
     if started.name == "hivemind" and os.access(started, os.X_OK):
-        # Not resolved: upgrades may change the target of the link.
+        # Do not resolve the symlink, because upgrades may change its target.
         return [str(started.absolute())]
     return [sys.executable, "-m", "hivemind"]
 
 
 def _quoted(text: str) -> str:
-    """`text` as one word of a unit's command line (systemd.syntax(7), systemd.service(5))."""
+    """Quote `text` as one word of a unit's command line (systemd.syntax(7), systemd.service(5))."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
     escaped = re.sub(r"[\x00-\x1f\x7f]", lambda found: f"\\x{ord(found[0]):02x}", escaped)
     return text if re.fullmatch(r"[\w./-]+", text) else f'"{escaped}"'
 
 
 def _systemctl(*arguments: str) -> str:
-    """Returns the output."""
+    """Run systemctl and return its output. Raises ServiceError if it fails."""
     done = subprocess.run(["systemctl", *arguments], capture_output=True, text=True, check=False)
     if done.returncode != 0:
         reason = done.stderr.strip() or f"status {done.returncode}"

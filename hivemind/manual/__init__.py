@@ -1,9 +1,9 @@
-"""The manual, as nodes serve it at ``/docs`` and ``hivemind help`` prints it. Its pages are in hivemind/docs.
+"""The manual, which nodes serve at ``/docs`` and ``hivemind help`` prints. Its pages are in hivemind/docs.
 
-pages.py     the pages, by guide, and the redirects from former addresses
-markdown.py  their Markdown: headings, links and plain text
-search.py    the pages about a term
-site.py      the files of the web site: the pages as HTML, and the data of its search
-terminal.py  pages as text for terminals
-static/      the style and the search of the web site; no build step, no external resources
+pages.py     loads the pages, grouped by guide, and the redirects from old addresses
+markdown.py  parses their Markdown into headings, links and plain text
+search.py    finds the pages that mention a term
+site.py      builds the web site: the pages as HTML, and the search index
+terminal.py  renders pages as text for terminals
+static/      the web site's CSS and search script; no build step, no external resources
 """

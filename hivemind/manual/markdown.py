@@ -1,4 +1,4 @@
-"""Reads the Markdown of the pages: CommonMark with tables, as GitHub shows it."""
+"""Parse the Markdown of the manual's pages: CommonMark with tables, as GitHub renders it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Section(Struct, frozen=True):
-    """A heading of `level` 1 to 6 with the text up to the next one. `anchor` is "" for the page's title."""
+    """A heading of `level` 1 to 6, with the text up to the next heading. `anchor` is "" for the page's title."""
 
     level: int
     title: str
@@ -26,14 +26,14 @@ class Section(Struct, frozen=True):
 
 @cache
 def reader() -> MarkdownIt:
-    # Imported when somebody reads: it takes 0.1 s.
+    # Imported lazily, because the import takes 0.1 s.
     from markdown_it import MarkdownIt
 
     return MarkdownIt("commonmark", {"html": True}).enable("table")
 
 
 def parsed(text: str) -> Sequence[Token]:
-    """The tokens, with the attribute `id` at headings."""
+    """Parse Markdown into tokens, and give each heading a unique `id` attribute."""
     tokens = reader().parse(text)
     used: dict[str, int] = {}
     for heading, inline in pairwise(tokens):
@@ -45,12 +45,12 @@ def parsed(text: str) -> Sequence[Token]:
 
 
 def anchor(heading: str) -> str:
-    """The name that GitHub gives to a heading."""
+    """Return the anchor that GitHub generates for a heading."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
 def plain(inline: Token) -> str:
-    """The text of a heading, paragraph or cell, without marks."""
+    """Return the text of a heading, paragraph or table cell, without markup."""
     return "".join(" " if part.type == "softbreak" else part.content for part in inline.children or ())
 
 
@@ -70,7 +70,7 @@ def sections(tokens: Sequence[Token]) -> Iterator[Section]:
 
 
 def links(tokens: Iterable[Token]) -> Iterator[Token]:
-    """The opening tokens of all links."""
+    """Iterate over the opening tokens of all links."""
     return (
         part for token in tokens if token.type == "inline" for part in token.children or () if part.type == "link_open"
     )

@@ -1,6 +1,6 @@
-"""The pages of the manual. hivemind/docs/README.md lists them by guide.
+"""Load the pages of the manual, which hivemind/docs/README.md lists by guide.
 
-The files are in three folders, but topics and web addresses have no folder, so a page can move between them.
+The files are in three folders. Topic names and URLs do not include the folder, so a page can move between them.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ INDEX = "README"
 
 
 class Page(Struct, frozen=True):
-    """A page.
+    """A page of the manual.
 
     Attributes:
-        topic: the file's name without its suffix; also the name in addresses and for ``hivemind help``.
+        topic: the file name without its suffix. URLs and ``hivemind help`` use this name too.
         title: the heading.
         guide: the guide that it belongs to, such as ``User guide``.
-        about: what it contains, in a few words.
-        text: in Markdown, with links that name no folder.
+        about: a short description of its content.
+        text: its Markdown, with the folders removed from links.
     """
 
     topic: str
@@ -38,7 +38,7 @@ class Page(Struct, frozen=True):
 
 @cache
 def pages() -> tuple[Page, ...]:
-    """All pages but the index, in its order."""
+    """Return all pages except the index, in the order in which the index lists them."""
     return tuple(
         Page(topic, title, guide, about, text_of(f"{folder}/{topic}"))
         for guide, rows in _GUIDE.findall(_read(f"{INDEX}.md"))
@@ -48,13 +48,13 @@ def pages() -> tuple[Page, ...]:
 
 @cache
 def redirects() -> Mapping[str, str]:
-    """Map the addresses of merged pages and renamed headings to their new ones: ``TOPIC`` or ``TOPIC#ANCHOR``."""
+    """Map the old addresses of merged pages and renamed headings to their new ``TOPIC`` or ``TOPIC#ANCHOR``."""
     rows = (line.split() for line in _read("redirects.txt").splitlines() if line and not line.startswith("#"))
     return dict(rows)
 
 
 def text_of(path: str) -> str:
-    """Return the Markdown at `path`, which has no suffix, without the folders in its links."""
+    """Return the Markdown of the page at `path` (given without ``.md``), with folders removed from links."""
     return _LINK_FOLDER.sub("", _read(f"{path}.md"))
 
 

@@ -1,4 +1,4 @@
-"""Finds the pages about a term, for ``hivemind help``. The web site's search is in static/manual.js."""
+"""Search the manual for a term, for ``hivemind help``. The web site's search is in static/manual.js."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from hivemind.manual.pages import pages
 
 
 def search_index(term: str) -> list[str]:
-    """Return the topics whose row in the index has the term, with matches in the title first."""
+    """Return the topics whose title or description contains the term, with title matches first."""
     pattern = _compile(term)
     found = [page for page in pages() if pattern.search(f"{page.title}, {page.about}")]
     return [page.topic for page in sorted(found, key=lambda page: not pattern.search(page.title))]

@@ -1,6 +1,6 @@
-"""The manual as a web site below ``/docs``, for all who can reach a node.
+"""Render the manual as a web site under ``/docs``, open to anyone who can reach a node.
 
-Its addresses are relative, so a proxy may serve it below a path of its own.
+All links are relative, so a proxy may serve the site under a different path.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ _PAGE_LINK = re.compile(r"([\w-]+)\.md(#.*)?")
 
 
 def site() -> Mapping[str, StaticFile]:
-    """The files by path. Takes about 0.2 s of CPU.
+    """Build the site's files, keyed by URL path. This takes about 0.2 s of CPU time.
 
-    A page is at ``/docs/TOPIC``, its Markdown at the same path with the suffix ``.md``, and the index at ``/docs``
-    and ``/docs/``. Only browsers see the anchor of an address, so static/manual.js follows the redirects.
+    A page is at ``/docs/TOPIC``, and its Markdown at the same path with ``.md`` appended. The index is at ``/docs`` and
+    ``/docs/``. Only browsers see a URL's fragment, so static/manual.js handles the redirects.
     """
     index = Page(INDEX, "Manual", "", "", text_of(INDEX))
     served = {"/docs": _html(index, below="docs/"), "/docs/": _html(index, below="")}
@@ -69,7 +69,7 @@ def _file(suffix: str, text: str) -> StaticFile:
 
 
 def _html(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> StaticFile:
-    """`below` leads from the page's address to the other pages."""
+    """Render a page as HTML. `below` is the relative URL prefix that leads from this page to the other pages."""
     tokens = parsed(page.text) if tokens is None else tokens
     for link in links(tokens):
         if (match := _PAGE_LINK.fullmatch(str(link.attrGet("href")))) is not None:
@@ -122,7 +122,7 @@ def _html(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> S
 
 
 def _navigation(page: Page, tokens: Sequence[Token], below: str) -> str:
-    """All pages by guide, with the sections of this one."""
+    """Render the navigation: all pages grouped by guide, plus the sections of the current page."""
     items = []
     for guide, members in groupby(pages(), lambda each: each.guide):
         items.append(f"<h2>{escape(guide)}</h2>\n<ul>")

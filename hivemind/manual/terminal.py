@@ -1,4 +1,4 @@
-"""Pages as text for terminals: tables in columns that fit, code indented, and the topics of links at the end."""
+"""Render manual pages as terminal text, with fitted tables, indented code, and linked topics at the end."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ if TYPE_CHECKING:
     from markdown_it.token import Token
 
 Columns = Callable[[Sequence[Sequence[str]], int], list[str]]
-"""Formats rows of cells as lines of at most this width. The first row has the headers."""
+"""A function that formats table rows as lines no wider than the given width.
+
+The first row holds the headers.
+"""
 _INDENT = "    "
 _SHORT = 40
 _FIXED_SPACE = "\xa0"
 
 
 def page_text(page: Page, width: int, columns: Columns, heading: Callable[[str], str]) -> str:
-    """`heading` emphasises a heading."""
+    """Render a page as text of at most `width` columns. `heading` is a function that emphasises a heading."""
     tokens = parsed(page.text)
     lines = [line for block in _blocks(tokens, width, columns, heading) for line in (*block, "")]
     topics = {str(link.attrGet("href")).partition("#")[0].removesuffix(".md") for link in links(tokens)}
@@ -33,7 +36,7 @@ def page_text(page: Page, width: int, columns: Columns, heading: Callable[[str],
 
 
 def topics_text() -> str:
-    """The list of all pages."""
+    """Return the list of all pages, grouped by guide."""
     lines = []
     widest = max(len(page.topic) for page in pages())
     for guide, members in groupby(pages(), lambda page: page.guide):
@@ -80,7 +83,7 @@ def _blocks(
 
 
 def _wrapped(text: str, width: int, start: str = "") -> list[str]:
-    """Code stays on one line, unless it is long. `start` is the mark of a list's item."""
+    """Wrap text to `width`, without breaking short code spans. `start` is a list item's bullet or number."""
     kept = re.sub(rf"`[^`]{{,{_SHORT}}}`", lambda code: code[0].replace(" ", _FIXED_SPACE), text)
     lines = textwrap.wrap(
         kept,
@@ -94,7 +97,7 @@ def _wrapped(text: str, width: int, start: str = "") -> list[str]:
 
 
 def _text(inline: Token) -> str:
-    """The text, with the marks around code."""
+    """Return an inline token's text, keeping the backticks around code."""
     parts = (
         f"`{part.content}`" if part.type == "code_inline" else " " if part.type == "softbreak" else part.content
         for part in inline.children or ()
@@ -103,5 +106,5 @@ def _text(inline: Token) -> str:
 
 
 def _alone(cell: str) -> str:
-    """A cell that has only code needs no marks."""
+    """Remove the backticks from a table cell that contains only code."""
     return cell.replace("`", "") if re.fullmatch(r"(?:`[^`]+`(?:, )?)+", cell) else cell

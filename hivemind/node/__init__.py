@@ -1,31 +1,31 @@
-"""The daemon of a node.
+"""The node daemon: builds, connects, starts and stops all components that run on one machine.
 
-process.py            the process: settings, log, engine and identity, then the daemon
-assembly.py           builds the core (core.py), which all parts depend on, and the membership
-parts.py              builds the groups of parts and connects them. The groups:
+process.py            entry point: loads settings, logging, engine and identity, then runs the daemon
+assembly.py           builds the membership and the core (core.py), which all components depend on
+parts.py              builds the component groups and connects them. The groups are:
                       cluster_parts.py, key_parts.py, host_parts.py, network_parts.py, container_parts.py,
                       certificate_parts.py, image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
                       address_parts.py, cloud_parts.py, installation_parts.py, recovery_parts.py
-api_deps.py           the API's dependencies on them; node_metrics.py: their metrics
-repository_inspection.py  reads the branches and the files of a repository for the API
-stack_deploys.py      deploys stacks from git, in a child process
-daemon.py             starts and stops the parts in order
-failure_reporter.py   alerts about parts that fail
-problem_reporter.py   alerts about expected failures that last
-crashes.py            records the daemon's crashes, and alerts on a crash loop
-sole_member.py        renews the expired certificate of a cluster's only node
-memory_watch.py       alerts about out-of-memory kills
-target_watch.py       alerts about backup targets that another cluster writes to
-volume_watch.py       alerts about volumes that are full
-fence_parts.py        the fences around replicas whose volumes fail over automatically
-mirror_watch.py       alerts about lagging volume copies
-engine.py             which engine runs this node's tasks; engine_memory.py: remembers it on disk
-facts.py              engine, sizes and addresses of this node; fact_keeper.py: reports their changes
-data_values.py        the values of secrets and configs for the node's containers; secret_reader.py: for other uses
-container_network.py  starts and removes this node's part of the overlay
-predecessors.py       ends the proxy and the addresses of an earlier node of this machine
-heap.py               the settings of malloc and of the garbage collector
-address_change.py     detects that the machine has a new address; restart.py: restarts the daemon in its process
-signals.py            SIGTERM, SIGINT and SIGHUP
-lockfile.py           one daemon for each data-dir; data_dir.py: makes one fit for a new node
+api_deps.py           passes the components to the API; node_metrics.py: exposes their metrics
+repository_inspection.py  reads a Git repository's branches and files for the API
+stack_deploys.py      deploys stacks from Git, in a child process
+daemon.py             starts and stops the components in order
+failure_reporter.py   alerts on components that fail unexpectedly
+problem_reporter.py   alerts on expected failures that persist
+crashes.py            records daemon crashes, and alerts on a crash loop
+sole_member.py        renews the expired certificate of a single-node cluster
+memory_watch.py       alerts on out-of-memory kills
+target_watch.py       alerts on backup targets that another cluster writes to
+volume_watch.py       alerts on full volumes
+fence_parts.py        fences containers whose volumes fail over automatically
+mirror_watch.py       alerts on lagging volume mirrors
+engine.py             selects this node's container engine; engine_memory.py: stores the choice on disk
+facts.py              this node's engine, capacity and addresses; fact_keeper.py: reports changes to them
+data_values.py        secret and config values for the node's containers; secret_reader.py: for other uses
+container_network.py  sets up and removes the overlay network on this node
+predecessors.py       removes the proxy and addresses left by an earlier node on this machine
+heap.py               tunes malloc and the garbage collector
+address_change.py     detects a new IP address; restart.py: restarts the daemon within its process
+signals.py            handles SIGTERM, SIGINT and SIGHUP
+lockfile.py           allows one daemon per data directory; data_dir.py: prepares a directory for a new node
 """

@@ -1,8 +1,9 @@
-"""Detects that the machine's address has been replaced, as by a new DHCP lease.
+"""Detects that the machine's IP address has changed, for example after a new DHCP lease.
 
-Gossip, the overlay, the API's certificate and the engine all get the address at the start, so the daemon restarts to
-change it. Containers keep running. An address that is still on an interface is never given up, with one exception: the
-daemon returns to its original address, in case it moved to a backup link during a long outage.
+Gossip, the overlay network, the API's certificate and the container engine all receive the address at startup, so the
+daemon restarts to change it. Containers keep running. The daemon never abandons an address that is still on an
+interface, with one exception: it returns to its original address, in case it moved to a backup link during a long
+outage.
 """
 
 from __future__ import annotations
@@ -23,17 +24,17 @@ log = structlog.get_logger()
 
 POLL_S = 2.0
 SETTLE_S = 10.0
-"""How long the same replacement must last. Restarting an interface or renewing a lease takes less."""
+"""How long a new address must be stable before it is used. An interface restart or lease renewal is shorter."""
 _EXPIRED = "its certificate has expired by this machine's clock, so the daemon cannot restart with a new address"
 
 
 class AddressChange:
-    """Watches the advertised address.
+    """Watches the advertised address, and restarts the daemon when a new address replaces it.
 
     Args:
         original: the address that this process advertised before its first restart.
-        restart: asks for a restart of the daemon.
-        is_expired: whether the node's certificate has expired at the given time.
+        restart: requests a restart of the daemon.
+        is_expired: returns whether the node's certificate has expired at the given time.
     """
 
     def __init__(
@@ -50,10 +51,10 @@ class AddressChange:
         self._restart = restart
         self._is_expired = is_expired
         self._was_local = find_link(config.advertise) is not None
-        """False behind NAT, where no interface ever has the address."""
+        """Whether the advertised address was on a local interface at startup. Always false behind NAT."""
 
     async def run(self) -> None:
-        """Run until cancelled, unless the settings fix the address."""
+        """Poll for a new address until cancelled. Return immediately if the address is set explicitly."""
         candidate, since_s = None, 0.0
         while self._config.is_address_automatic:
             await trio.sleep(POLL_S)
@@ -71,7 +72,7 @@ class AddressChange:
                 since_s = now_s
 
     def explain_loss(self) -> str:
-        """Return what to do if the machine has lost the advertised address; otherwise ""."""
+        """Return advice for the operator if the machine has lost the advertised address, or else ""."""
         address = self._config.advertise
         if not self._was_local or find_link(address) is not None:
             return ""

@@ -1,4 +1,4 @@
-"""The parts that hold the floating addresses on LANs."""
+"""The daemon components that manage floating IP addresses on LANs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class AddressParts:
         self._core = core
 
         async def catch_up() -> None:
-            """Without a leader, the replica is the best there is."""
+            """Wait for the local state to catch up. If no leader responds in time, continue with the local state."""
             with trio.move_on_after(core.config.leader_wait_s):
                 await caught_up()
 
@@ -34,7 +34,10 @@ class AddressParts:
         return [Part("addresses", self.holder.run), Part("address-alerts", self._watch.run)]
 
     async def prepare_stop(self) -> None:
-        """Hand the addresses over if the machine shuts down. A mere restart of the daemon moves nothing."""
+        """Hand the floating addresses over to other nodes if the machine is shutting down.
+
+        If only the daemon is restarting, the addresses stay on this node.
+        """
         if not self.holder.takes_part:
             return
         with contained("floating addresses"):

@@ -1,4 +1,4 @@
-"""Connects the API to the other parts of a node."""
+"""Builds the API's dependencies from the node's components."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes the core of a node, which needs no gossip, and then its membership."""
+"""Builds a node's core (Raft, state machine and peer channel), and then its gossip membership."""
 
 from __future__ import annotations
 
@@ -50,7 +50,10 @@ def make_core(
     crashes: Crashes,
     restart: Restart,
 ) -> NodeCore:
-    """`known_peers`: where to find the other members until gossip or the replicated state says it."""
+    """Build the node's core: the state machine, the peer channel, Raft and the proposers.
+
+    `known_peers` has the other members' addresses, for use until gossip or the replicated state provides them.
+    """
     rng, fsm, boot_id = random.SystemRandom(), StateMachine(), claim.boot_id
     addresses = AddressBook(fsm, known_peers)
     channel = PeerChannel(
@@ -106,7 +109,10 @@ def make_core(
 
 @asynccontextmanager
 async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
-    """The membership over a UDP port that is closed at the end. Raises StartupError where the port cannot be bound."""
+    """Bind the gossip UDP port and yield the `Membership` that uses it. Close the port on exit.
+
+    Raises `StartupError` if the port cannot be bound.
+    """
     config = core.config
     folder = config.data_dir / "membership"
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -128,7 +134,7 @@ async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
 
 
 def meta_of(core: NodeCore, intent: Intent) -> bytes:
-    """What this daemon tells about itself by gossip."""
+    """Return the encoded metadata that this daemon publishes about itself through gossip."""
     return gossip_meta.pack(
         GossipMeta(boot_id=core.boot_id, intent=intent, api_port=core.config.api_port, version=core.facts.version)
     )

@@ -1,4 +1,4 @@
-"""The parts for certificates of domains."""
+"""The daemon components that obtain, renew and serve TLS certificates for domains."""
 
 from __future__ import annotations
 
@@ -30,12 +30,16 @@ from runtime.supervision.supervisor import Part
 
 
 class CertificateParts:
-    """`served` is for the proxy of this node, `uploads` for the API. `answers_at`: a URL that answers ACME servers."""
+    """Builds the certificate components of a node.
+
+    This node's proxy uses `served`, and the API uses `uploads`. `answers_at` is a URL that responds to ACME challenges.
+    """
 
     def __init__(self, core: NodeCore, keys: DataKeys, member_keys: MemberKeys, secrets: SecretReader) -> None:
         self.served = ServedCertificates(core.fsm, keys)
         self.uploads = Uploads(keys, clock.now_s)
-        # The proxy has no certificate for the API.
+        # If the API requires client certificates, the proxy cannot reach it, so ACME challenges get their own
+        # responder.
         self._responder = (
             None
             if core.config.tls_client_ca is None
@@ -63,13 +67,13 @@ class CertificateParts:
         return [Part("certificates", self._keeper.run), *answering]
 
     def close(self) -> None:
-        """Close the responder's port, after all parts have ended."""
+        """Close the ACME responder's port. Call this after all components have stopped."""
         if self._responder is not None:
             self._responder.close()
 
 
 def _config_file(fsm: StateMachine, reference: str) -> bytes:
-    """Raises LookupError."""
+    """Return the current content of a config file. Raises `LookupError` if the file does not exist."""
     state, (namespace, name) = fsm.state, split(reference)
     row = state.config_files.get(find_or_make_key(map_namespaces(state, "config_files"), namespace or DEFAULT, name))
     if row is None:
@@ -78,7 +82,7 @@ def _config_file(fsm: StateMachine, reference: str) -> bytes:
 
 
 def _ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
-    """Raises CertificateInvalid."""
+    """Return the cluster's CA with its key decrypted. Raises `CertificateInvalid` if it is unavailable."""
     cluster = fsm.state.cluster
     if cluster is None:
         raise CertificateInvalid("the cluster is not bootstrapped yet")

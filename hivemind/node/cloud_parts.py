@@ -1,4 +1,4 @@
-"""The parts that create machines and move floating addresses at cloud providers."""
+"""The daemon components that create machines and move floating IP addresses at cloud providers."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ from runtime.user_urls import UserUrls
 
 log = structlog.get_logger()
 METADATA_URL = "http://169.254.169.254"
-"""Of the server that tells a cloud machine about itself, the same at AWS, Azure and Google."""
+"""URL of the instance metadata service, which is the same on AWS, Azure and Google Cloud."""
 
 
 class CloudParts:
-    """`providers` asks providers for the API.
+    """Builds the cloud components of a node. The API queries cloud providers through `providers`.
 
     Args:
-        cluster: returns the cluster's row.
-        caught_up: returns when this node's state is current.
+        cluster: returns the cluster's record.
+        caught_up: waits until this node's state is up to date.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class CloudParts:
         keys = TokenKeys(cluster, member_keys)
 
         async def token(operation: str) -> str:
-            """With the fingerprint of the cluster's CA, by which the machine knows the cluster."""
+            """Return a join token for a new machine, including the CA fingerprint that identifies the cluster."""
             try:
                 own = str(await trio.to_thread.run_sync(join_token, cluster(), member_keys.all))
                 secret = derive_token_secret(keys.of_fingerprints(), operation)
@@ -128,6 +128,6 @@ class CloudParts:
         ]
 
     async def aclose(self) -> None:
-        """Close the connections to providers, after all parts have ended."""
+        """Close the connections to cloud providers. Call this after all components have stopped."""
         with trio.CancelScope(shield=True):
             await self._drivers.aclose()

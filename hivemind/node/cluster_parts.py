@@ -1,4 +1,4 @@
-"""The parts that make a node a member: its view of the cluster, the check of its state, joining and leaving."""
+"""The daemon components for cluster membership: the cluster view, state consistency checks, join and leave."""
 
 from __future__ import annotations
 
@@ -50,10 +50,10 @@ from runtime.supervision.supervisor import Part
 
 
 class ClusterParts:
-    """Serves the peer services of the cluster itself.
+    """Builds the cluster membership components, and registers their peer RPC services.
 
-    `hand_over` gives this node's images to others before it leaves. `unreported` returns the statuses of its tasks
-    that the cluster does not have yet.
+    `hand_over` copies this node's images to other nodes before it leaves. `unreported` returns the task statuses that
+    this node has not reported to the cluster yet.
     """
 
     def __init__(
@@ -210,9 +210,9 @@ def _is_alive(membership: Membership, node_id: str) -> bool:
 
 
 def _list_peers(core: NodeCore) -> list[str]:
-    """Return the nodes whose clocks this one asks, the best ones first."""
+    """Return the nodes to compare clocks with, in order of preference."""
     leader = [core.raft.leader_id] if core.raft.leader_id else []
-    # With three voters or more, they are enough for a majority.
+    # Three or more voters are enough to form a majority of clocks.
     others = () if len(core.raft.voters) >= 3 else sorted(core.addresses.others(core.node_id))
     return [*leader, *core.raft.voters, *others]
 
@@ -239,7 +239,7 @@ def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
 
 
 def _list_not_serving(state: State, reports: Mapping[str, TaskReport]) -> tuple[str, ...]:
-    """Return the ids of the tasks that serve according to `state`, but not according to their `reports`."""
+    """Return the ids of the tasks that are serving according to `state`, but not according to `reports`."""
     if state.feature_level < FIELDS_SINCE[StartNode, "not_serving"]:
         return ()
     stored = ((state.tasks.get(task_id), report.status) for task_id, report in reports.items())

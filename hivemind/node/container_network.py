@@ -1,4 +1,4 @@
-"""This node's part in the overlay, the network of the containers of all nodes."""
+"""Runs this node's end of the overlay network, which connects the containers of all nodes."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ log = structlog.get_logger()
 
 
 class ContainerNetwork:
-    """Starts and removes the overlay with what depends on it: names, probes, reports and packet rules.
+    """Starts and removes the overlay network, along with its DNS, probes, status reports and firewall rules.
 
     Args:
-        dead: is read by `names`, which leave out the containers of dead nodes.
-        reporter: tells the cluster about the state of `overlay`.
+        dead: tracks dead nodes, so that `names` can omit their containers from DNS.
+        reporter: reports the state of `overlay` to the cluster.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class ContainerNetwork:
         self._data_dir = data_dir
 
     def list_parts(self) -> list[Part]:
-        """Return the parts. When they have started, containers can be attached."""
+        """Return the network components. Containers can be attached once these have started."""
         return [
             Part("dead-nodes", self._dead.run),
             Part("dns", partial(self._names.run, self._overlay)),
@@ -66,15 +66,16 @@ class ContainerNetwork:
         ]
 
     async def admit(self, task_id: str) -> None:
-        """Return when the task's containers may start. Raises NetworkNotReady.
+        """Wait until the network is ready for the task's containers to start. Raises `NetworkNotReady`.
 
-        After a reboot, a container that started before the overlay would count as serving, out of other nodes' reach.
+        Otherwise, after a reboot, a container that started before the overlay would count as serving although other
+        nodes could not reach it.
         """
         await self._overlay.wait_set_up()
         await self._packet_rules.admit(task_id)
 
     async def remove(self) -> None:
-        """For a node that is no longer in the cluster. What cannot be removed is logged."""
+        """Tear down the overlay network after this node has left the cluster. Failures are only logged."""
         try:
             await self._names.remove()
             await self._packet_rules.remove()
@@ -87,20 +88,20 @@ class ContainerNetwork:
 
 
 class ProbeTargets:
-    """Says which nodes, and which of their containers, must answer probes through the overlay."""
+    """Selects the nodes and containers that are expected to respond to probes over the overlay network."""
 
     def __init__(self, fsm: StateMachine, membership: Membership) -> None:
         self._fsm = fsm
         self._membership = membership
 
     def must_answer(self, node_id: str) -> bool:
-        """Whether the node is ready, takes part in the overlay, and its daemon is alive."""
+        """Return whether the node is ready, is on the overlay network, and has a live daemon."""
         node, member = self._fsm.state.nodes.get(node_id), self._membership.members.get(node_id)
         ready = node is not None and node.status is NodeStatus.READY and node.overlay is not None
         return ready and member is not None and member.state is MemberState.ALIVE
 
     def containers_of(self, node_id: str) -> list[str]:
-        """The addresses of the node's running containers, without those that networks or policies may close."""
+        """Return the addresses of the node's running containers, except any that networks or policies may isolate."""
         state = self._fsm.state
         if state.network_policies:
             return []

@@ -1,4 +1,4 @@
-"""The parts that run this node's containers, and keep their volumes, logs and usage."""
+"""The daemon components that run this node's containers and manage their volumes, logs and usage metrics."""
 
 from __future__ import annotations
 
@@ -71,7 +71,11 @@ from runtime.volumes.space import VolumeSpace
 
 
 class ContainerParts:
-    """`gateway` and `volumes` reach the containers and volumes of all nodes; `local` has those of this one."""
+    """Builds the container, volume and backup components of a node.
+
+    `gateway` and `volumes` give access to the containers and volumes of all nodes. `local` covers only this node's
+    containers.
+    """
 
     def __init__(
         self,
@@ -185,7 +189,7 @@ class ContainerParts:
         )
         self._returns = ReturnWatch(node_id, fsm, core.proposer, core.engine, caught_up)
         dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
-        # A machine that is itself a container has a limit, and reports the memory of its host.
+        # Prefer the cgroup limit: a machine that is itself a container reports its host's memory.
         slots = count_slots(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
         backups = VolumeBackups(
             volume_data,
@@ -281,7 +285,7 @@ class ContainerParts:
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
 
     def list_parts(self) -> list[Part]:
-        """Return the parts beside the agent."""
+        """Return all of these components except the agent."""
         return [
             Part("storage-pool", self.pool.run),
             Part("pool-health", self.mirrors.health.run),
@@ -308,9 +312,9 @@ class ContainerParts:
 
 
 def _namespace_of(fsm: StateMachine, task: Task) -> str | None:
-    """The namespace of a task that the cluster has forgotten; None if its app or job is gone, too.
+    """Return the namespace of a task that is no longer in the cluster state, or None if its app or job is gone.
 
-    Another app, perhaps of another namespace, may have the name since.
+    An app or job created after the task does not count: it only reuses the name, perhaps in another namespace.
     """
     state = fsm.state
     owner = state.apps.get(task.app) or state.jobs.get(task.app)

@@ -1,4 +1,4 @@
-"""What all parts of a running node are built on."""
+"""The core services of a running node, such as Raft and the state machine, which all components depend on."""
 
 from __future__ import annotations
 
@@ -27,15 +27,16 @@ from runtime.peers.nodes import Nodes
 
 
 class NodeCore(Struct, frozen=True, kw_only=True):
-    """Made before the node gossips, and never replaced while the daemon runs.
+    """The services that all of a daemon's components share. Built before gossip starts, and never replaced.
 
     Attributes:
-        identity: as it was at the start. Its node id and cluster id never change; `identity_keeper` has the newest
+        identity: the identity at startup. Its node id and cluster id never change; `identity_keeper` has the latest
             certificate and keys.
-        facts: the node's engine, sizes and addresses at the start; `gather_facts` makes them from the engine's info.
-        boot_id: names this run of the daemon.
-        proposer: for users and this node's own reports; `leader_proposer` for the orchestrator, whose proposals fail
-            as soon as this node does not lead.
+        facts: the node's engine, capacity and addresses at startup. `gather_facts` recomputes them from the engine's
+            info.
+        boot_id: identifies this run of the daemon.
+        proposer: submits Raft commands for users and for this node's own reports. The orchestrator uses
+            `leader_proposer`, whose proposals fail as soon as this node is not the leader.
     """
 
     config: DaemonConfig
@@ -65,7 +66,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
 
     @property
     def docker_host(self) -> str:
-        """The address of Docker; "" for the embedded engine."""
+        """The Docker daemon's address, or "" for the embedded process engine."""
         return self.engine.networks.host if isinstance(self.engine, DockerEngine) else ""
 
     @property

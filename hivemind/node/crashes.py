@@ -1,7 +1,7 @@
-"""Notices that a node's daemon keeps crashing, and raises an alert.
+"""Detects that this node's daemon is in a crash loop, and raises an alert.
 
-A file in the data directory exists from a daemon's start until it has stopped in order. So a daemon that finds the file
-follows one that was killed, failed, or lost its machine's power. The file has the times of such starts.
+The daemon creates a marker file in the data directory at startup, and deletes it on a clean shutdown. If the file
+exists at startup, the previous daemon was killed, failed, or lost power. The file stores the times of such startups.
 """
 
 from __future__ import annotations
@@ -25,18 +25,24 @@ log = structlog.get_logger()
 
 FILE = "crashes.json"
 REMEMBERED_S = 6 * 3600.0
-"""Longer than the longest pause of interrupted work, which would otherwise become short again."""
+"""How long crashes are remembered.
+
+This exceeds the maximum retry backoff for work that crashes interrupt, because the backoff would otherwise reset.
+"""
 LOOP_CRASHES, LOOP_S = 3, 3600.0
-"""So many crashes within this time are a loop."""
+"""A crash loop is this many crashes within this many seconds."""
 STABLE_S = 300.0
-"""A loop has ended when a daemon has run for so long."""
+"""The uptime after which a crash loop counts as over."""
 _MOST_CRASHES = 100
 _RETRY_S = 2.0
 _KIND = AlertKind.DAEMON_RESTARTING
 
 
 def record_start(data_dir: Path, now_s: float) -> list[float]:
-    """Return the ages of the recent crashes in seconds; none if the last daemon stopped in order. Blocks."""
+    """Record a daemon start, and return the ages of recent crashes in seconds.
+
+    The list is empty if the previous daemon shut down cleanly. Does blocking I/O.
+    """
     path, times_s = data_dir / FILE, list[float]()
     try:
         earlier_s = msgspec.json.decode(path.read_bytes() or b"[]", type=list[float])
@@ -62,7 +68,7 @@ def record_stop(data_dir: Path) -> None:
 
 
 class Crashes:
-    """The recent crashes before this daemon's start, from the result of `record_start`."""
+    """The crashes that preceded this daemon's start, built from the result of `record_start`."""
 
     def __init__(self, ages_s: Sequence[float]) -> None:
         self.count = len(ages_s)
@@ -70,7 +76,7 @@ class Crashes:
         self.stable_at_s = trio.current_time() + STABLE_S
 
     def describe_loop(self) -> str:
-        """Return "" unless the daemon keeps crashing."""
+        """Return a description of the current crash loop, or "" if there is none."""
         if self._in_loop < LOOP_CRASHES or trio.current_time() >= self.stable_at_s:
             return ""
         return f"has crashed {self._in_loop} times within an hour"
@@ -79,7 +85,7 @@ class Crashes:
 async def report_crashes(
     node_id: str, crashes: Crashes, fsm: StateMachine, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
 ) -> None:
-    """Keep the alert raised during a loop of crashes. Returns once the loop and its alert have ended."""
+    """Keep an alert raised while the daemon is in a crash loop. Return once the alert has been resolved."""
     await caught_up()
     while True:
         state, problem = fsm.state, None

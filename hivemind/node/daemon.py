@@ -1,6 +1,7 @@
-"""A running node: starts its parts in order, and stops them in order when asked to, or when the node has left.
+"""Runs a node: starts its components in order, and stops them on request or after leaving the cluster.
 
-Only an error of the log, the peer channel or gossip ends the daemon. Everything else is a supervised `Part`.
+Only an error in the Raft log, the peer channel or gossip terminates the daemon. Everything else runs as a supervised
+component (`Part`).
 """
 
 from __future__ import annotations
@@ -40,10 +41,10 @@ CLEAN_UP_TIMEOUT_S = 30.0
 
 
 class Daemon:
-    """One node. `run` returns when it has stopped in good order.
+    """The daemon of one node. `run` returns after a clean shutdown.
 
     Args:
-        steps: what remains to be done after founding, joining or restoring; None at all later starts.
+        steps: the setup that remains after a bootstrap, join or restore. None on all later starts.
     """
 
     def __init__(self, core: NodeCore, steps: FirstSteps | None) -> None:
@@ -55,17 +56,17 @@ class Daemon:
         self._refusal: StartupError | None = None
 
     async def run(self, stop: trio.Event) -> None:
-        """Run until `stop` or a requested restart, or until this node has left the cluster.
+        """Run until `stop` is set, a restart is requested, or this node has left the cluster.
 
         Raises:
-            StartupError, StorageError, OSError: the node cannot start, or cannot go on.
+            StartupError, StorageError, OSError: the node cannot start or cannot continue.
         """
         async with open_gossip(self.core) as membership:
             parts = Parts(self.core, membership)
-            # For work outside of the parts, such as answers to other nodes.
+            # Failure reporting for work that runs outside any component, such as responses to other nodes.
             current_part.set(parts.cluster.failures.open_part("daemon"))
             current_problems.set(parts.cluster.problems)
-            # All else that holds the event loop for long comes before this node takes part in gossip, too.
+            # Like everything else that blocks the event loop for long, do this before the node starts to gossip.
             heap.exclude_objects()
             CLOCK.start(self.core.identity.valid_from_s, last_time.load(self.core.config.data_dir))
             try:
@@ -80,7 +81,7 @@ class Daemon:
                 parts.certificates.close()
                 await parts.cloud.aclose()
         if has_left:
-            # Only now: Raft and gossip write their files until they have ended.
+            # Do this last, because Raft and gossip write their files until they have stopped.
             core = self.core
             await trio.to_thread.run_sync(forget_cluster, core.config.data_dir, core.fsm.state, core.node_id)
 
@@ -91,10 +92,12 @@ class Daemon:
         await self._start_essentials(parts, nursery)
         await supervisor.start([*self._list_lifecycle_parts(parts), *map(self._guard_outbound, parts.list_parts())])
         await supervisor.start(await parts.api.prepare())
-        # After a restart, the replica has the state of an earlier time. Without a leader, it is the best there is.
+        # After a restart, the local state is stale. Wait for it to catch up, but continue with it if there is no
+        # leader.
         with trio.move_on_after(config.leader_wait_s), contained("the key of the secrets"):
             await parts.cluster.view.caught_up()
-            # The key of the secrets may have changed, too. Without it, each value given for a secret would seem new.
+            # The secrets' key may have changed too. Without the current key, every submitted secret value would seem
+            # new.
             await parts.keys.member_key_rotation.in_step()
         await supervisor.start([self._make_vital("api", partial(self._serve_api, parts))])
         await self._serving.wait()
@@ -106,12 +109,12 @@ class Daemon:
         service_manager.started(f"node {core.node_id} runs, its API is at port {config.api_port}")
 
     async def _start_essentials(self, parts: Parts, nursery: trio.Nursery) -> None:
-        """Start the tasks whose errors end the daemon: without them, this node is no member of its cluster."""
+        """Start the peer channel, gossip and Raft. Their errors terminate the daemon, since membership needs them."""
         config = self.core.config
         with listening("peer channel, --peer-port", config.bind, config.peer_port):
             await nursery.start(self.core.channel.run)
         await nursery.start(parts.membership.run)
-        # Before this node can lead, and so prune or sign anything.
+        # Compare clocks before this node can become the leader and prune or sign anything.
         await parts.cluster.clocks.compare()
         await self._start_raft(nursery)
         nursery.start_soon(self._watch_fault)
@@ -136,7 +139,10 @@ class Daemon:
         ]
 
     def _guard_outbound(self, part: Part) -> Part:
-        """Keep an outbound part from running in a rehearsal. A new node learns of that only with its first state."""
+        """Wrap a component that contacts external systems, so that it does not run in a recovery rehearsal.
+
+        The wrapper first waits for the cluster state, because only that tells a new node whether it is in a rehearsal.
+        """
         fsm = self.core.fsm
 
         async def run_unless_rehearsal() -> None:
@@ -147,7 +153,7 @@ class Daemon:
         return replace(part, run=run_unless_rehearsal) if part.outbound else part
 
     def _make_vital(self, name: str, run: Callable[[], Awaitable[None]]) -> Part:
-        """Make a part that ends the daemon on purpose by a StartupError, as when the cluster refuses this node."""
+        """Return a component whose `StartupError` terminates the daemon, as when the cluster rejects this node."""
 
         async def run_or_end() -> None:
             try:
@@ -164,7 +170,7 @@ class Daemon:
         raise self._refusal
 
     async def _serve_api(self, parts: Parts) -> None:
-        """Serve the API. A port that is taken ends the daemon only at its start."""
+        """Serve the API. If the port is in use, that terminates the daemon only during startup."""
         config = self.core.config
         if self._serving.is_set():
             await parts.api.run(self._serving.set)
@@ -188,20 +194,20 @@ class Daemon:
         await nursery.start(raft.run)
 
     async def _watch_fault(self) -> None:
-        """Ends the daemon when its state machine cannot apply an entry."""
+        """Terminate the daemon if its state machine cannot apply a log entry."""
         fsm = self.core.fsm
         while fsm.failed_entry is None:
             await fsm.watch.wait_until(lambda: fsm.failed_entry)
         raise StartupError(explain_way_out(fsm.failed_entry, self.core.config.data_dir))
 
     async def _watch_duplicate(self) -> None:
-        """Ends the daemon when a member finds that its node is running on another machine too."""
+        """Terminate the daemon if a peer finds that this node's identity is also running on another machine."""
         await clones.stay_out(self.core.config.data_dir, await self.core.channel.wait_duplicated())
 
     async def _watch_removal(self, parts: Parts) -> None:
-        """Ends the daemon of a removed node.
+        """Terminate the daemon if this node is removed from the cluster.
 
-        Its containers are removed first: the cluster has replaced them, and both would run.
+        The node's containers are removed first, because they would otherwise run alongside their replacements.
         """
         reason = await parts.cluster.removal.noticed()
         log.warning("removed_from_the_cluster", node=self.core.node_id)
@@ -214,12 +220,12 @@ class Daemon:
         self._left.set()
 
     async def _stop(self, parts: Parts, *, left: bool) -> None:
-        """Accepts no more requests and finishes those in flight; a node that has left also removes its containers."""
+        """Stop accepting requests and finish those in flight. If the node has left, also remove its containers."""
         if not left:
             await parts.addresses.prepare_stop()
             await parts.cluster.shutdown.hand_over()
         if not self.core.restart.requested.is_set():
-            # systemd would kill a process that goes on after this notice.
+            # systemd would kill a process that keeps running after this notification.
             service_manager.stopping()
         parts.api.shutdown.set()
         if left:
@@ -232,7 +238,7 @@ class Daemon:
         await last_time.save(self.core.config.data_dir, CLOCK)
 
     async def _clean_up(self, parts: Parts) -> None:
-        """Returns when this node's containers and networks are gone from the machine, or after a time limit."""
+        """Remove this node's containers and networks from the machine, giving up after a timeout."""
         await parts.addresses.holder.remove()
         with trio.move_on_after(CLEAN_UP_TIMEOUT_S):
             own = labels.own_labels(self.core.identity.cluster_id, self.core.node_id)

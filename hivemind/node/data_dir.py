@@ -1,4 +1,4 @@
-"""What a daemon keeps in its data-dir about its cluster."""
+"""Prepares the daemon's data directory, and clears it after the node has left the cluster."""
 
 from __future__ import annotations
 
@@ -19,26 +19,29 @@ from runtime.volumes.pool import place
 log = structlog.get_logger()
 
 _EMPTIED = ("identity", "kept-logs", "membership", "pipeline-logs", "pipelines", "registry")
-"""The folders whose contents a daemon deletes sooner or later."""
+"""The subdirectories whose contents the daemon eventually deletes."""
 
 
 def refuse_foreign_files(data_dir: Path) -> None:
-    """Raises StartupError if no daemon has used `data_dir` yet, and it has files that one would delete as its own.
+    """Raise `StartupError` if a new data directory contains unrelated files that the daemon would delete.
 
-    A project with a folder `pipelines` would lose it to `hivemind daemon --data-dir .`.
+    For example, `hivemind daemon --data-dir .` would otherwise destroy a project's `pipelines` folder.
     """
     if (data_dir / "lock").exists() or (data_dir / identity.FOLDER / identity.FILE).exists():
         return
     for name in _EMPTIED:
         folder = data_dir / name
-        # A registry may be brought along from an earlier data-dir, for the images that only it has.
+        # A registry folder may be copied from an earlier data directory, to keep images that exist nowhere else.
         own = {"blobs", "uploads"} if name == "registry" else set()
         if folder.is_dir() and not set(os.listdir(folder)) <= own:
             raise StartupError(f"data_dir: expected a directory of its own; the files in {folder} would be deleted")
 
 
 def place_pool(data_dir: Path, pool_dir: Path | None) -> None:
-    """Put the storage pool where the setting says. Raises StartupError if that would leave a pool's data behind."""
+    """Put the storage pool in the configured directory.
+
+    Raises `StartupError` if that would leave an existing pool's data behind.
+    """
     try:
         place.follow_setting(data_dir, pool_dir)
     except place.PoolElsewhere as error:
@@ -48,10 +51,10 @@ def place_pool(data_dir: Path, pool_dir: Path | None) -> None:
 
 
 def forget_cluster(data_dir: Path, state: State, node_id: str) -> None:
-    """Removes what ties `data_dir` to the cluster, so that its next daemon starts as a new node.
+    """Delete the cluster's identity and state from `data_dir`, so that the next daemon starts as a new node.
 
-    The node's images stay if `state` has one that no other node holds. The cluster finds them again when the machine
-    joins it again.
+    The node's registry is kept if, according to `state`, it has an image that no other node holds. The cluster
+    rediscovers these images if the machine rejoins.
     """
     for name in ("identity", "raft", "membership"):
         shutil.rmtree(data_dir / name, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""The values of secrets and configs for the containers of this node."""
+"""Provides the values of secrets and config files to this node's containers."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from hivemind.credentials.secret_values import SecretValues
 
 
 class DataValues:
-    """Reads the versions that this node's replica of the cluster's state has."""
+    """Reads versions of secrets and config files from this node's copy of the cluster state."""
 
     def __init__(self, fsm: StateMachine, secrets: SecretValues) -> None:
         self._fsm = fsm
         self._secrets = secrets
 
     def value(self, kind: DataKind, name: str, version: int) -> bytes:
-        """Implements `runtime.data_mounts.delivery.DataValues`. Raises LookupError."""
+        """Return the content of one version of a secret or config file. Raises `LookupError` if it is unavailable.
+
+        Implements `runtime.data_mounts.delivery.DataValues`.
+        """
         state = self._fsm.state
         if kind == "secret":
             try:

@@ -1,7 +1,7 @@
-"""The choice of the engine that runs this node's tasks: made at the node's first start, and kept at all later ones.
+"""Selects the container engine for this node's tasks at the first start, and reuses it on later starts.
 
-The embedded engine runs commands on the machine itself, without containers. Tasks that were meant for Docker must never
-run there just because Docker answers later than the daemon starts.
+The embedded engine runs commands directly on the machine, without containers. Tasks meant for Docker must never run
+there just because Docker starts later than the daemon.
 """
 
 from __future__ import annotations
@@ -35,13 +35,16 @@ log = structlog.get_logger()
 
 
 class EngineInUse(Exception):
-    """The settings name another engine than the one with this node's containers; the text is for the user."""
+    """The settings select a different engine than the one that has this node's containers.
+
+    The message is written for the user.
+    """
 
 
 class NodeEngine(Struct, frozen=True):
-    """An engine, and its info from when it last answered.
+    """A container engine, with the info from its last response.
 
-    `away` is set while the engine does not answer: the node as it was when the engine last did.
+    `away` is set only while the engine is unreachable. It holds the node's facts from when the engine last responded.
     """
 
     engine: Engine
@@ -50,7 +53,7 @@ class NodeEngine(Struct, frozen=True):
 
     @property
     def docker_host(self) -> str:
-        """The address of Docker; "" for the embedded engine."""
+        """The Docker daemon's address, or "" for the embedded process engine."""
         return self.engine.networks.host if isinstance(self.engine, DockerEngine) else ""
 
     def memory(self, facts: NodeFacts) -> EngineMemory:
@@ -58,10 +61,11 @@ class NodeEngine(Struct, frozen=True):
 
 
 async def find_engine(config: DaemonConfig) -> NodeEngine:
-    """
+    """Open the engine that this node used before, or select an engine for a new node.
+
     Raises:
-        EngineUnavailable: a new node's engine does not answer.
-        EngineInUse: `--runtime` or `--docker-host` name another engine than the one with this node's containers.
+        EngineUnavailable: a new node's engine does not respond.
+        EngineInUse: `--runtime` or `--docker-host` selects a different engine than the one with this node's containers.
     """
     asked = _asked(config)
     identity = await _identity(config.data_dir)
@@ -90,7 +94,7 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
 
 
 def _asked(config: DaemonConfig) -> EngineKind:
-    """The engine that the settings ask for. An address of Docker asks for Docker."""
+    """Return the engine that the settings request. Setting a Docker host implies Docker."""
     if config.runtime == "auto":
         return "docker" if config.docker_host else "auto"
     return "process" if config.runtime == "process" else "docker"
@@ -105,7 +109,10 @@ def _folder(config: DaemonConfig) -> Path:
 
 
 async def _choose(config: DaemonConfig) -> NodeEngine:
-    """Select a new node's engine. A service does not replace an installed engine that is down by the embedded one."""
+    """Select a new node's engine.
+
+    When running as a system service, do not fall back to the embedded engine if an installed engine is merely down.
+    """
     asked = _asked(config)
     installed = find_installed_engine() if asked == "auto" and service_manager.is_service() else None
     try:
@@ -126,7 +133,7 @@ async def _choose(config: DaemonConfig) -> NodeEngine:
 
 
 async def _identity(data_dir: Path) -> Identity | None:
-    """None for a new node, and where the identity is damaged: `obtain_identity` reports that."""
+    """Load the node's identity, or return None if it is missing or damaged. `obtain_identity` reports damage."""
     try:
         return await trio.to_thread.run_sync(Identity.load, data_dir)
     except (IdentityMissing, IdentityBroken):
@@ -134,10 +141,10 @@ async def _identity(data_dir: Path) -> Identity | None:
 
 
 async def _remember(config: DaemonConfig, identity: Identity) -> EngineMemory | None:
-    """None where the node has had no engine yet.
+    """Return the engine that this node used before, or None if it has not had one.
 
-    Older versions stored no engine and chose one at each start. So the embedded engine that ran last may have been a
-    substitute for a Docker that did not answer.
+    Older versions did not store the engine, and chose one at each start. If the embedded engine ran last, it may
+    therefore have been a fallback for an unreachable Docker.
     """
     memory = await trio.to_thread.run_sync(engine_memory.load, config.data_dir)
     if memory is not None:
@@ -162,7 +169,7 @@ async def _in_docker(identity: Identity) -> bool:
 
 
 async def _check_unused(engine: Engine, identity: Identity, asked: str) -> None:
-    """Raises EngineInUse unless nothing of this node is left on `engine`."""
+    """Raise `EngineInUse` unless `engine` confirms that it has no containers or volumes of this node."""
     own = labels.own_labels(identity.cluster_id, identity.node_id)
     try:
         await engine.ping()
@@ -180,7 +187,7 @@ async def _check_unused(engine: Engine, identity: Identity, asked: str) -> None:
 
 
 async def _end_substitutes(config: DaemonConfig) -> None:
-    """Ends the processes that older versions started on the machine itself while Docker did not answer."""
+    """Stop the processes that older versions ran directly on the machine while Docker was unreachable."""
     if not await trio.Path(_folder(config), "tasks").is_dir():
         return
     embedded = await open_engine("process", docker_host=None, data_dir=_folder(config), address=config.advertise)

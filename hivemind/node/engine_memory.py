@@ -1,7 +1,7 @@
-"""The engine that runs this node's tasks, remembered in the data-dir.
+"""Stores in the data directory which container engine runs this node's tasks.
 
-A daemon may start before its engine answers. It must not give the tasks to another engine then, and cannot wait for the
-engine either, because the cluster may need its vote.
+The daemon may start before its engine responds. It must not move the tasks to another engine then. Nor can it wait for
+the engine, because the cluster may need its Raft vote.
 """
 
 from __future__ import annotations
@@ -22,14 +22,17 @@ FILE = "engine.json"
 
 
 class EngineMemory(Struct, frozen=True, kw_only=True):
-    """`facts.engine` is the engine's name. `docker_host` is its address, "" for the embedded engine."""
+    """The stored engine choice, with the node's facts.
+
+    `facts.engine` is the engine's name. `docker_host` is its address, or "" for the embedded engine.
+    """
 
     docker_host: str
     facts: NodeFacts
 
 
 def load(data_dir: Path) -> EngineMemory | None:
-    """None where the file is missing or cannot be read."""
+    """Load the stored engine choice. Return None if the file is missing or unreadable."""
     try:
         return msgspec.json.decode((data_dir / FILE).read_bytes(), type=EngineMemory)
     except FileNotFoundError:
@@ -40,7 +43,7 @@ def load(data_dir: Path) -> EngineMemory | None:
 
 
 def save(data_dir: Path, memory: EngineMemory) -> None:
-    """Writes `memory` if it has changed. An error is only logged: the daemon can start with the older file."""
+    """Write `memory` if it has changed. Errors are only logged, because the daemon can start with the old file."""
     if load(data_dir) == memory:
         return
     try:
@@ -54,9 +57,9 @@ def forget(data_dir: Path) -> None:
 
 
 def recall(data_dir: Path, node_id: str) -> EngineMemory | None:
-    """The facts that the cluster has stored about the node, for a data-dir of a version without this file.
+    """Recover the engine choice from the local Raft log, for data directories that predate the engine file.
 
-    None where the replicated state has none, or cannot be read.
+    Return None if the replicated state has no engine for the node, or cannot be read.
     """
     if not (data_dir / "raft").is_dir():
         return None

@@ -1,4 +1,4 @@
-"""The parts that give metrics, traces, logs and alerts to other systems."""
+"""The daemon components that export metrics, traces, logs and alerts to external systems."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from runtime.user_urls import UserUrls
 
 
 class Tracing:
-    """Made before the agent, which reports the states of containers to `containers`."""
+    """The tracing components. Built before the agent, which reports container state changes to `containers`."""
 
     def __init__(self, core: NodeCore, secrets: SecretReader) -> None:
         self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=clock.now_s)
@@ -43,9 +43,9 @@ class Tracing:
 
 
 class ExportParts:
-    """`on_nodes` reaches the exports of all nodes, for the API.
+    """Builds the export components of a node. The API reaches every node's exporters through `on_nodes`.
 
-    `caught_up` returns once the replica has caught up with a leader.
+    `caught_up` waits until the local state has caught up with the leader.
     """
 
     def __init__(
@@ -105,6 +105,9 @@ class ExportParts:
         ]
 
     async def _export(self, run: Callable[[], Awaitable[None]]) -> None:
-        """Catch up first: a daemon that starts applies all earlier settings again, whose targets must get nothing."""
+        """Run an exporter once the local state has caught up.
+
+        A starting daemon replays all earlier settings, and the destinations in those must not receive anything.
+        """
         await self._caught_up()
         await run()

@@ -1,4 +1,7 @@
-"""Reports this node's facts again when its engine returns, its machine is resized, or its upgrade is confirmed."""
+"""Keeps this node's facts (engine, capacity and addresses) up to date in the cluster state.
+
+They are reported again when the container engine comes back, the machine is resized, or an upgrade is confirmed.
+"""
 
 from __future__ import annotations
 
@@ -54,12 +57,13 @@ def _read_machine(data_dir: Path) -> _Machine:
 
 
 class FactKeeper:
-    """Reports changes of this node's facts to the cluster.
+    """Reports changes in this node's facts to the cluster.
 
     Args:
-        facts: those that the daemon started with.
-        gather: makes the facts from the engine's info.
-        conditions: say when the engine answers again, and get `no_memory_limits`.
+        facts: the facts at daemon startup.
+        gather: computes the facts from the engine's info.
+        conditions: the node's conditions. They show when the engine is reachable again, and this class sets
+            `no_memory_limits` in them.
     """
 
     def __init__(
@@ -82,7 +86,7 @@ class FactKeeper:
         self._data_dir = data_dir
         self._outdated = trio.Event()
         self._machine = _read_machine(data_dir)
-        """The machine when the facts were last gathered."""
+        """The machine's resources at the time the facts were last gathered."""
 
         def due(node: Node) -> ReportFacts | None:
             return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
@@ -90,7 +94,7 @@ class FactKeeper:
         self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._refresh_when_outdated)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Gather the facts and report every change, until cancelled."""
         await self._refresh()
         await self._reporter.run()
 

@@ -1,4 +1,4 @@
-"""The engine, sizes and addresses of this node, which its daemon reports at each start."""
+"""Gathers this node's facts (engine, capacity and addresses), which the daemon reports at each start."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from runtime.network.overlay.choice import Choice
 
 
 def gather(config: DaemonConfig, engine: EngineInfo, overlay: Choice, version: str) -> NodeFacts:
-    """CPU and memory are the engine's where it reports them, because it may run elsewhere or be limited."""
+    """Return this node's facts.
+
+    CPU and memory come from the engine if it reports them, because the engine may be remote or have resource limits.
+    """
     return NodeFacts(
         address=config.advertise,
         api_port=config.api_port,
@@ -42,9 +45,10 @@ def gather(config: DaemonConfig, engine: EngineInfo, overlay: Choice, version: s
 
 
 def _find_feature_level(data_dir: Path) -> int:
-    """Return the level to report, which stays that of the previous program while the machine may go back to it.
+    """Return the feature level to report. It stays at the old version's while an upgrade can be rolled back.
 
-    The cluster's level rises as soon as all nodes report a higher one, and the previous program could not run then.
+    The cluster's level rises as soon as all nodes report a higher one, and the old version could no longer run after
+    that.
     """
     before = engine_memory.load(data_dir) if trial.is_on_trial(method.find_home()) else None
     return features.LEVEL if before is None else min(features.LEVEL, before.facts.feature_level)

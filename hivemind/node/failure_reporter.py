@@ -1,6 +1,6 @@
-"""Keeps an alert raised for each part of this daemon that fails.
+"""Keeps an alert raised for each failing component of this daemon.
 
-The node proposes these alerts itself, because the leader's orchestrator may be the part that fails.
+The node proposes these alerts itself, because the failing component may be the leader's orchestrator.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from runtime.supervision.failures import Failure, Failures
 
 _UNITS_NAMED = 3
 _PAUSE_S = 1.0
-"""The least time between two reports, so that a flood of errors does not become a flood of log entries."""
+"""Minimum interval between reports, so that a flood of errors does not become a flood of Raft log entries."""
 
 
 class FailureReporter:
-    """Makes the cluster's alerts about this node's parts match `failures`.
+    """Keeps the cluster's alerts about this node's components in sync with `failures`.
 
     Args:
-        caught_up: returns once the replica has caught up with a leader.
-        safe_mode: whether the daemon runs without its optional parts, which is an alert, too.
+        caught_up: waits until the local state has caught up with the leader.
+        safe_mode: whether the daemon runs without its optional components, which also raises an alert.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class FailureReporter:
         self._safe_mode = safe_mode
 
     def list_parts(self) -> list[str]:
-        """Return the names of the parts that fail now. They are known without a leader, too."""
+        """Return the names of the components that are failing now. Works without a leader."""
         return list(self._word_problems(self._failures.list_current()))
 
     async def run(self) -> None:

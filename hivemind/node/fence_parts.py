@@ -1,4 +1,7 @@
-"""Makes the keeper of the fences around replicas whose volumes fail over by themselves."""
+"""Builds the component that fences containers whose volumes fail over automatically.
+
+A fence blocks a container's network traffic when this node's lease on the volume expires.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The settings of the daemon's two memory managers: glibc's malloc and Python's garbage collector."""
+"""Tunes the daemon's two memory managers: glibc's malloc and Python's garbage collector."""
 
 from __future__ import annotations
 
@@ -13,17 +13,21 @@ import trio
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # malloc.h
 _TRIM_EVERY_S = 60.0
 _YOUNG_OBJECTS = 1_000
-"""With 5,000, a collection took up to 90 ms while 10,000 tasks were created, and with 1,000 up to 17 ms. Both took the
-same time in total."""
+"""The number of allocations that triggers a young-generation collection.
+
+While 10,000 tasks were being created, a collection took up to 90 ms with a threshold of 5,000, and up to 17 ms with
+1,000. The total time was the same.
+"""
 _OLDEST_GENERATION = 2
 LONGEST_COLLECTION_S = 0.01
-"""The survivors of a full collection that took more CPU time are excluded from later ones."""
+"""If a full collection takes more CPU time than this, its survivors are frozen (excluded from later ones)."""
 
 
 def tune_malloc() -> None:
-    """Let all threads use one heap of glibc. Each further one would keep some MB after a burst of work.
+    """Make all threads share one glibc arena, because each extra arena retains several MB after a burst of work.
 
-    The heap keeps the memory of a few pieces of bulk data: new memory for each one costs as much as to hash it.
+    Also let the heap retain the memory for a few chunks of bulk data, because allocating fresh memory for a chunk costs
+    as much as hashing it.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
@@ -33,10 +37,10 @@ def tune_malloc() -> None:
 
 
 async def keep_trimming() -> None:
-    """Give the free pages of glibc's heap back to the system, now and every minute, until cancelled.
+    """Release the free pages of glibc's heap to the OS, now and every minute, until cancelled.
 
-    By itself, glibc returns only the end of the heap. The start of a daemon leaves some MiB of free pages within it,
-    and so does each large table that moves.
+    On its own, glibc releases only the end of the heap. Daemon startup leaves several MiB of free pages inside the
+    heap, and so does each reallocation of a large table.
     """
     malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     while malloc_trim is not None:
@@ -45,18 +49,19 @@ async def keep_trimming() -> None:
 
 
 def exclude_objects() -> None:
-    """Exclude all objects that exist now from garbage collection. They are still freed with their last reference."""
+    """Exclude all existing objects from garbage collection. Reference counting still frees them."""
     gc.collect()
     gc.freeze()
 
 
 def tune_garbage_collector() -> None:
-    """Make full collections frequent and short. Call it when the daemon has started.
+    """Make full garbage collections frequent and short. Call this once the daemon has started.
 
-    A full collection visits all objects, which held the event loop for 200 ms with 11,000 apps. But without full
-    collections, every reference cycle that has lived for a moment stays for good. So they run often, and whenever one
-    takes long, its survivors are excluded: most are rows of the state, which have no cycles. A cycle that is in use at
-    that moment is never freed, so objects that outlive a step of the loop must form none.
+    A full collection visits all objects, which blocked the event loop for 200 ms with 11,000 apps. But without full
+    collections, any reference cycle that lives for a moment leaks. So they run often, and whenever one is slow, its
+    survivors are frozen (excluded from later collections). Most survivors are rows of the cluster state, which have no
+    cycles. A cycle that is in use at that moment is never freed, so objects that outlive one step of the event loop
+    must not form cycles.
     """
     exclude_objects()
     # Python delays a full collection until the survivors of the last one have grown by a quarter. Now there are none.
@@ -67,10 +72,10 @@ def tune_garbage_collector() -> None:
 
 
 class _SurvivorExclusion:
-    """Times full collections, and excludes the survivors of long ones.
+    """A `gc` callback that times full collections, and freezes the survivors of slow ones.
 
-    It must not count them with `gc.get_objects`. That list refers to tuples which another thread is still filling, and
-    CPython then fails in that thread with a SystemError.
+    It must not count the survivors with `gc.get_objects`. That list refers to tuples that another thread is still
+    filling, which makes CPython raise a SystemError in that thread.
     """
 
     def __init__(self) -> None:
@@ -83,15 +88,16 @@ class _SurvivorExclusion:
             self._began_s = time.thread_time()
             return
         took_s = time.thread_time() - self._began_s
-        # An error that somebody keeps must not let collections grow without a limit.
+        # The first condition keeps a long-lived error from making collections grow without limit.
         if took_s > 2 * LONGEST_COLLECTION_S or (took_s > LONGEST_COLLECTION_S and not _is_error_in_use()):
             gc.freeze()
 
 
 def _is_error_in_use() -> bool:
-    """Return whether the error of a worker thread is among the survivors.
+    """Return whether a worker thread's exception is among the survivors of a collection.
 
-    In trio, it forms a cycle with the frames of its callers, which may hold a whole old state. Collecting the excluded
-    objects now and then is no way out: that touches every page of the heap, which stalls a busy machine for seconds.
+    In trio, such an exception forms a cycle with its callers' frames, which may hold an entire old state. Occasionally
+    collecting the frozen objects is no solution: that touches every page of the heap, which stalls a busy machine for
+    seconds.
     """
     return any(isinstance(each, outcome.Error) for each in gc.get_referrers(outcome.Error))

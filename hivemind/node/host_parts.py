@@ -1,4 +1,4 @@
-"""The parts that watch this node's machine, and report its facts, paths and conditions."""
+"""The daemon components that monitor this machine and report its capacity, host paths and conditions."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ class HostParts:
 
     def list_parts(self) -> list[Part]:
         return [
-            # Before the reports: conditions from before a restart stay until they were checked again.
+            # Start before the reporters, so that conditions from before a restart remain until they have been
+            # rechecked.
             Part("disk-watch", self.disk_watch.run),
             Part("condition-reports", self.condition_reporter.run),
             Part("path-reports", self.path_reporter.run),

@@ -1,4 +1,4 @@
-"""The parts that handle images: pulls, builds, scans, the cluster's registry, and the removal of unused images."""
+"""The daemon components for images: pulls, builds, scans, the cluster's registry, and image cleanup."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ from runtime.tasks.lent_names import LentNames
 
 
 class ImageParts:
-    """The parts that handle images.
+    """Builds the image components of a node.
 
     Attributes:
-        pulls: for containers, builds and pipelines of this node.
-        registry: serves the images of the cluster to this node's engine; `distribution` answers other clients.
-        upkeep: keeps enough copies of the cluster's images.
-        builds, scans: reach all nodes, for the API.
-        step_limits: what a step of a build or a pipeline may use, by namespace.
+        pulls: pulls images for this node's containers, builds and pipelines.
+        registry: serves the cluster's images to this node's engine. `distribution` responds to other clients.
+        upkeep: maintains enough copies of the cluster's images.
+        builds, scans: give the API access to the builds and scans of all nodes.
+        step_limits: returns the resource limits of a build or pipeline step, by namespace.
     """
 
     def __init__(
@@ -135,7 +135,7 @@ class ImageParts:
         ContentServer(self.content).serve(core.nodes)
 
     def connect_backups(self, core: NodeCore, logins: RegistryLogins, repositories: Repositories) -> None:
-        """Store this engine's images for backups, and load those that no registry or node has."""
+        """Enable saving this engine's images to backups, and loading backed-up images that no registry or node has."""
         deps = EngineImageDeps(
             get_state=lambda: core.fsm.state,
             facts=core.facts,
@@ -163,7 +163,7 @@ class ImageParts:
 
 
 def _registry_obstacle(core: NodeCore) -> str:
-    """Why the engine cannot pull from this node's registry; "" if it can."""
+    """Return why the engine cannot pull from this node's registry, or "" if it can."""
     engine: Engine = core.engine
     if not isinstance(engine, DockerEngine):
         return "this node has no container engine that pulls images"

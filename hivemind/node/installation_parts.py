@@ -1,4 +1,4 @@
-"""The parts that give this node's program to other machines, and replace it by another node's."""
+"""The daemon components that serve Hivemind to other machines, and upgrade this node from another node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from runtime.supervision.supervisor import Part
 
 
 class InstallationParts:
-    """`refresh_facts` makes the node report its facts again."""
+    """Builds the installer and upgrade components. `refresh_facts` makes the node report its facts again."""
 
     def __init__(self, core: NodeCore, *, refresh_facts: Callable[[], None]) -> None:
         config = core.config
@@ -41,7 +41,10 @@ class InstallationParts:
             self._refresh_facts()
 
     def _is_member(self) -> bool:
-        """Whether the cluster has taken back this run of the daemon, which announces itself once its API serves."""
+        """Return whether the cluster has a leader and lists this run of the daemon as ready.
+
+        The daemon announces itself once its API is serving.
+        """
         core = self._core
         node = core.fsm.state.nodes.get(core.node_id)
         is_back = node is not None and node.boot_id == core.boot_id and node.status is NodeStatus.READY

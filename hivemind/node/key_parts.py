@@ -1,4 +1,4 @@
-"""The parts that hold the cluster's keys, open secrets with them, and replace them."""
+"""The daemon components that hold the cluster's keys, decrypt secrets with them, and rotate them."""
 
 from __future__ import annotations
 

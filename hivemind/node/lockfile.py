@@ -1,4 +1,4 @@
-"""One daemon for each data-dir, by a lock that ends with its process."""
+"""A file lock that allows only one daemon per data directory. It is released when the process exits."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 
 
 class AlreadyRunning(Exception):
-    """Another daemon uses this data-dir."""
+    """Another daemon is already using this data directory."""
 
 
 def daemon_of(data_dir: Path) -> int | None:
-    """The process id of the daemon that runs on `data_dir`; None if there is none, or if its lock cannot be read."""
+    """Return the PID of the daemon that runs on `data_dir`, or None if there is none or the lock is unreadable."""
     try:
         fd = os.open(data_dir / "lock", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
@@ -30,10 +30,10 @@ def daemon_of(data_dir: Path) -> int | None:
 
 @contextmanager
 def locked(data_dir: Path) -> Iterator[None]:
-    """Holds the lock on `data_dir`/lock, which contains this process's id, until the end of the block.
+    """Hold the lock on `data_dir`/lock for the duration of the block, and write this process's PID into it.
 
     Raises:
-        AlreadyRunning: another process holds it.
+        AlreadyRunning: another process holds the lock.
     """
     path = data_dir / "lock"
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

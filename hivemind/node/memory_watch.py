@@ -1,4 +1,4 @@
-"""Raises an alert when the kernel has killed a process because this node lacked memory."""
+"""Alerts when the kernel's out-of-memory killer has killed a process on this node."""
 
 from __future__ import annotations
 
@@ -22,12 +22,15 @@ log = structlog.get_logger()
 
 CHECK_INTERVAL_S = 5.0
 SHOWN_S = 24 * 3600.0
-"""How long the alert stays after the last kill, so that one at night is seen by day."""
+"""How long the alert stays raised after the last kill, so that a kill at night is still seen by day."""
 _KIND = AlertKind.OUT_OF_MEMORY
 
 
 def describe_kill(node_id: str, kill: OomKill, at_s: float) -> Problem:
-    """The time is in minutes, so that a container that is killed again and again does not flood the cluster's log."""
+    """Build the alert for an out-of-memory kill.
+
+    The time is truncated to minutes, so that a container that is killed repeatedly does not flood the Raft log.
+    """
     who = f"the containers of node {node_id} together" if kill.of_containers else f"node {node_id}"
     message = (
         f"{who} ran out of memory at {format_utc(at_s)[:16].replace('T', ' ')} UTC, and the kernel killed"
@@ -39,7 +42,10 @@ def describe_kill(node_id: str, kill: OomKill, at_s: float) -> Problem:
 
 
 class MemoryWatch:
-    """`caught_up` returns once the replica has caught up with a leader."""
+    """Polls for out-of-memory kills, and raises and resolves their alert.
+
+    `caught_up` waits until the local state has caught up with the leader.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Keeps an alert raised for each copy that is late, of the volumes that this node writes."""
+"""Alerts on replication lag: watches the mirrors (replicas on other nodes) of the volumes this node writes."""
 
 from __future__ import annotations
 
@@ -24,24 +24,27 @@ from runtime.volumes.mirrors.sender import Link
 
 CHECK_INTERVAL_S = 2.0
 REFRESH_S = 60.0
-"""How often the causes in raised alerts are updated. Each update is an entry of the cluster's log."""
+"""How often the causes shown in active alerts are updated. Each update is a Raft log entry."""
 FAILING_S = 15.0
-"""How long a link may fail before the alert, whatever the `max_loss`. The restart of a daemon takes less."""
+"""How long a replication link may fail before it alerts, whatever `max_loss` is. A daemon restart is shorter."""
 LEAST_LATE_S = 10.0
-"""Under a shorter `max_loss`, single slow rounds would raise and resolve the alert."""
+"""Lower limit for the lag threshold. With a smaller `max_loss`, single slow rounds would make the alert flap."""
 _KIND = AlertKind.COPY_LATE
 
 
 def plan(
     state: State, links: Iterable[tuple[VolumeGroup, Link]], now_s: float, *, refresh: bool
 ) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Make the alerts match the links. `now_s` is by their clock. The leader resolves those of former mirrors."""
+    """Yield the commands that bring the lag alerts in line with the state of the replication links.
+
+    `now_s` is on the same clock as the links. Alerts about former mirrors are resolved by the leader.
+    """
     for group, link in links:
         if is_away(state, link.node_id) or any(name not in state.volumes for name in group.keys):
             continue
         limit_s = max(merge_policies(state, group.volumes).max_loss_s, LEAST_LATE_S)
         cause = _find_cause(group, link, now_s, limit_s)
-        # A link that has only just begun has not shown yet that the copy has recovered.
+        # A link that has only just started does not prove yet that the mirror has recovered.
         if cause or (link.delivered is not None and not link.problem):
             problem = _describe(group, link.node_id, cause) if cause else None
             yield from match_alert(
@@ -50,13 +53,13 @@ def plan(
 
 
 def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) -> str:
-    """Return why the copy is late; "" if it is not."""
+    """Return why the mirror is lagging, or "" if it is not."""
     is_behind = now_s - (link.began_s if link.delivered is None else link.delivered.at_s) > limit_s
     if link.problem:
         return link.problem if is_behind or link.failed_s - link.failing_s > FAILING_S else ""
     if now_s - link.heard_at_s > limit_s:
         return f"node {link.node_id} has not responded for more than {limit_s:g} s"
-    # A full copy takes as long as it takes, and a rebuild has its own alert.
+    # An initial full copy has no time limit, and a rebuild has its own alert.
     if is_behind and not link.rebuilding and Mirror(link.node_id, current=True) in group.mirrors:
         return f"it is more than {limit_s:g} s behind, because the data changes faster than it can be sent"
     return ""

@@ -1,4 +1,4 @@
-"""The parts that carry containers' traffic: published ports, packet rules, names and the overlay."""
+"""The daemon components for container networking: published ports, firewall rules, DNS and the overlay."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ from runtime.supervision.supervisor import Part
 
 
 class NetworkParts:
-    """`container_network` and `overlay` are None on a node that takes no part in the overlay.
+    """Builds the network components. `container_network` and `overlay` are None if the node has no overlay.
 
-    `unreported` returns the statuses of this node's tasks that the cluster does not have yet. `members_changed`
-    returns at the next change of a member in gossip, and `drained` when the proxies have no request for a task.
+    `unreported` returns the task statuses that this node has not reported to the cluster yet. `members_changed` waits
+    for the next change of a gossip member. `drained` waits until the proxies have no requests in flight to a task.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ class NetworkParts:
         self.mesh.serve(channel)
 
     def list_early_parts(self) -> list[Part]:
-        """Return the parts that start before the agent, which attaches containers to the network."""
+        """Return the components that must start before the agent, which attaches containers to the network."""
         overlay = () if self.container_network is None else self.container_network.list_parts()
         return [Part("traffic-replica", self.traffic.run), *overlay]
 
@@ -155,7 +155,7 @@ def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> Stand
 
 
 def _overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:
-    """None where this node takes no part in the overlay."""
+    """Build the overlay network, or return None if this node does not use it."""
     if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
         return None
     return Overlay(

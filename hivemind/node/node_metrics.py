@@ -1,4 +1,4 @@
-"""Collects the metrics of a node's parts."""
+"""Registers the metrics of all of a node's components."""
 
 from __future__ import annotations
 

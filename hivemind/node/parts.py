@@ -1,11 +1,11 @@
-"""The composition root: makes the groups of parts of a node and connects them.
+"""The composition root: builds all of a node's component groups and connects them.
 
     peer channel ─┬─ raft ── machine ── proposer ─┬─ api
     gossip ───────┘                               ├─ agent ── engine
                                                   ├─ mesh
                                                   └─ orchestrator (acts where this node leads)
 
-Nothing runs yet: `Daemon` (daemon.py) starts and stops the parts.
+Nothing runs yet: `Daemon` (daemon.py) starts and stops the components.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ from runtime.user_urls import UserUrls
 
 
 class Parts:
-    """All parts of a node, connected. The daemon supervises those of `list_parts`."""
+    """All components of a node, connected to each other. The daemon supervises those that `list_parts` returns."""
 
     def __init__(self, core: NodeCore, membership: Membership) -> None:
         config = core.config
@@ -232,9 +232,9 @@ class Parts:
         )
 
     def list_parts(self) -> list[Part]:
-        """Return the parts that start before the API, in order."""
+        """Return the components that start before the API, in start order."""
         return [
-            # First, because the leases of a daemon that was killed are about to end.
+            # Start first: if the previous daemon was killed, its volume leases are about to expire.
             Part("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
             *self.cluster.list_parts(),
             *self.network.list_early_parts(),
@@ -269,7 +269,7 @@ class Parts:
         ]
 
     def _leads_to_apps(self, port: int, ipv6: bool) -> bool:
-        """Whether this node has opened a TCP port for apps, for IPv6 or else for IPv4."""
+        """Return whether this node has opened the TCP port for apps, on IPv6 if `ipv6` is set and otherwise on IPv4."""
         return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
 
 

@@ -1,4 +1,4 @@
-"""The parts that run pipelines."""
+"""The daemon components that run build-and-deploy pipelines."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def _tools(
         state = core.fsm.state
         app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
         found = None if app is None else state.find_deployment(app)
-        # A paused one waits for a user.
+        # Ignore a paused rollout, because it waits for a user.
         return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""
 
     def needs_scan(namespace: str) -> bool:

@@ -1,6 +1,6 @@
-"""Ends the HAProxy and the keepalived that an earlier node has left on this machine, before a new node starts.
+"""Stops HAProxy and keepalived processes left on this machine by an earlier node, before a new node starts.
 
-Both outlive their daemon on purpose, and would keep the ports of the domains and the floating addresses.
+Both deliberately outlive their daemon, and would keep holding the domains' ports and the floating IP addresses.
 """
 
 from __future__ import annotations
@@ -19,13 +19,14 @@ from runtime.proxy.haproxy import Haproxy
 log = structlog.get_logger()
 
 _SILENT_S = 10.0
-"""A running daemon writes the lease of its addresses every second."""
+"""A lease file older than this is abandoned: a running daemon rewrites its address lease every second."""
 
 
 async def end_predecessors(data_dir: Path, cluster_id: str, node_id: str, previous_cluster: str) -> None:
-    """End the programs of the nodes that had `data_dir`, and of stopped nodes of `previous_cluster`, if one is given.
+    """Stop the proxy and address processes of nodes that this node replaces.
 
-    Other nodes on this machine may only be restarting, so theirs stay. Errors are logged.
+    These are the nodes that used `data_dir` before and, if `previous_cluster` is given, that cluster's stopped nodes.
+    Other nodes on this machine may only be restarting, so their processes are left alone. Errors are logged.
     """
     own = folder_of_node(cluster_id, f"proxy-{node_id}").path
     try:
@@ -51,7 +52,10 @@ def _list_folders(pattern: str) -> list[Path]:
 
 
 def _is_replaced(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
-    """`requests` is the access log of a proxy, which lies two levels below the data directory of its node."""
+    """Return whether a proxy belongs to a node that this node replaces.
+
+    `requests` is the proxy's access log, which is two levels below its node's data directory.
+    """
     former = requests.parent.parent
     return former == data_dir.resolve() or (is_restored and daemon_of(former) is None)
 

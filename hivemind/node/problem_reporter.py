@@ -1,4 +1,7 @@
-"""Keeps an alert raised for each kind of lasting problem of this daemon (`runtime.supervision.problems`)."""
+"""Keeps an alert raised for each kind of persistent problem in this daemon.
+
+The problems are recorded through `runtime.supervision.problems`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from runtime.supervision.problems import DESCRIPTIONS, Problems
 
 CHECK_S = 10.0
 REFRESH_S = 600.0
-"""How often the reasons in raised alerts are updated. Each update is an entry of the cluster's log."""
+"""How often the reasons shown in active alerts are updated. Each update is a Raft log entry."""
 _MAX_REASONS, _MAX_REASON_LENGTH = 3, 300
 _KIND = AlertKind.NODE_PROBLEM
 
@@ -28,7 +31,7 @@ _KIND = AlertKind.NODE_PROBLEM
 def plan(
     state: State, node_id: str, lasting: Mapping[str, Sequence[str]], *, refresh: bool
 ) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Make the node's alerts match `lasting`, which has the reasons by event."""
+    """Yield the commands that make the node's alerts match `lasting`, which maps event names to reasons."""
     problems = {event.replace("_", "-"): _describe(node_id, event, reasons) for event, reasons in lasting.items()}
     subjects = (split_subject(alert.topic[1]) for alert in state.list_alerts(_KIND))
     for name in sorted({name for owner, name in subjects if owner == node_id} | problems.keys()):
@@ -45,7 +48,10 @@ def _describe(node_id: str, event: str, reasons: Sequence[str]) -> Problem:
 
 
 class ProblemReporter:
-    """`caught_up` returns once the replica has caught up with a leader."""
+    """Raises and resolves the alerts for this daemon's persistent problems.
+
+    `caught_up` waits until the local state has caught up with the leader.
+    """
 
     def __init__(
         self,

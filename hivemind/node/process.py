@@ -1,4 +1,4 @@
-"""The daemon's process: settings, log and signals, then the engine, the node's identity, and the daemon itself."""
+"""The daemon's entry point: sets up logging, signals, the engine and the node's identity, then runs the node."""
 
 from __future__ import annotations
 
@@ -56,14 +56,14 @@ _STARTUP_ERRORS = (StartupError, AlreadyRunning, EngineInUse, StorageError, Engi
 
 
 def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> None:
-    """Runs this node until SIGTERM or SIGINT.
+    """Run this node until SIGTERM or SIGINT.
 
     Args:
-        read_again: reads the settings again, at SIGHUP; raises ConfigError.
+        read_again: rereads the settings, for example on SIGHUP. May raise `ConfigError`.
 
     Raises:
-        ConfigError: as `read_again`.
-        StartupError: the daemon cannot start, or cannot go on; the text is for the user.
+        ConfigError: from `read_again`.
+        StartupError: the daemon cannot start or cannot continue. The message is written for the user.
     """
     threshold = logs.configure(level=config.log_level, fmt=config.log_format)
     if config.advertise == LOOPBACK and (before := address_before(config.data_dir)):
@@ -83,7 +83,7 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
 
 @contextmanager
 def convert_startup_errors() -> Iterator[None]:
-    """Raise the errors that the user can mend as StartupError, also from exception groups. Others pass unchanged."""
+    """Re-raise errors that the user can fix as `StartupError`, even from exception groups. Let others propagate."""
     try:
         yield
     except _STARTUP_ERRORS as error:
@@ -96,7 +96,7 @@ def convert_startup_errors() -> Iterator[None]:
 
 
 def address_before(data_dir: Path) -> str:
-    """The address at which nodes on other machines know this one; "" if there are none."""
+    """Return the address at which nodes on other machines last knew this node, or "" if there are no such nodes."""
     memory = engine_memory.load(data_dir)
     if memory is None or ip_address(memory.facts.address).is_loopback:
         return ""
@@ -105,7 +105,10 @@ def address_before(data_dir: Path) -> str:
 
 
 def _raise_file_limit() -> None:
-    """Every peer, client and container needs open files, and the soft limit is often 1,024."""
+    """Raise the open-file limit to its maximum.
+
+    Every peer, client and container needs file descriptors, and the soft limit is often only 1,024.
+    """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
@@ -131,7 +134,10 @@ async def _main(
 
 
 async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart: Restart) -> None:
-    """Run a node in the current event loop until `stop` or `restart`. The caller has locked its data directory."""
+    """Run a node in the current event loop until `stop` is set or a restart is requested.
+
+    The caller must hold the lock on the data directory.
+    """
     for name in unknown_variables(os.environ):
         log.warning("unknown_setting", variable=name, expected="the variables that hivemind daemon --help names")
     log.info("daemon_starting", version=VERSION, **_loggable(redacted(config)))
@@ -150,7 +156,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart
         if engine.away is None:
             await trio.to_thread.run_sync(engine_memory.save, config.data_dir, engine.memory(node_facts))
         if overlay.mode is OverlayMode.OFF:
-            # If an earlier daemon had the overlay, its standby would answer from old records for good.
+            # If an earlier daemon used the overlay, its standby DNS server would otherwise serve stale records forever.
             await end_standby(socket_path(), owner=name_owner(identity.cluster_id, identity.node_id))
         steps = first_steps.load(config.data_dir)
         if steps is not None:
@@ -182,7 +188,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart
 async def _identity_unless_stopped(
     config: DaemonConfig, node_facts: NodeFacts, boot_id: str, passwords: Argon2Hasher, stop: trio.Event
 ) -> Identity | None:
-    """The identity of this node; joining may take long. None where `stop` was set first."""
+    """Obtain this node's identity, which can be slow if the node must join. Return None if `stop` is set first."""
     identity = None
     async with trio.open_nursery() as nursery:
 
@@ -200,7 +206,7 @@ async def _identity_unless_stopped(
 
 async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: Claim) -> Choice:
     if engine.away is not None and config.overlay is not OverlayMode.OFF:
-        # Only an engine that answers says where it runs. This one is taken to run where it ran before.
+        # An unreachable engine cannot report where it runs, so assume that it runs where it did before.
         before = engine.away.facts
         if before.overlay is not OverlayMode.OFF and claim.take():
             return Choice(config.overlay)
@@ -218,11 +224,11 @@ async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: Claim
 
 
 def _announce(text: str) -> None:
-    """Shows the founder a secret on standard output, which keeps it out of the log."""
+    """Print a secret for the user who creates the cluster. Standard output keeps it out of the log."""
     sys.stdout.write(text + "\n")
     sys.stdout.flush()
 
 
 def _loggable(settings: dict[str, Any]) -> dict[str, Any]:
-    """The settings that have a value; zero is a value."""
+    """Return the non-empty settings as strings. Zero does not count as empty."""
     return {key: str(value) for key, value in settings.items() if value or value == 0}

@@ -1,4 +1,4 @@
-"""The parts that answer the domains of apps and of the API."""
+"""The daemon components for the reverse proxy, which serves the domains of apps and of the API."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class ProxyParts:
             requests=requests,
             bind=config.bind,
             api=certificates.answers_at,
-            # HAProxy ends TLS, so the API could not verify the certificates of clients.
+            # HAProxy terminates TLS, so behind it the API could not verify client certificates.
             to_api=to_api.send if config.tls_client_ca is None else None,
             gate=ResponseGate(self._barrier.wait).serve,
             certificates=certificates.served,
@@ -71,7 +71,7 @@ class ProxyParts:
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
         core.nodes.serve(SYNC_PROXY, lambda _: self.driver.sync())
         self.figures = self.driver.figures
-        """Of the requests to apps."""
+        """Metrics of the requests to apps."""
         self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy, self.driver.may_choose)
 
     def has_opened(self, port: int) -> bool:
@@ -86,5 +86,5 @@ class ProxyParts:
         ]
 
     async def remove(self) -> None:
-        """For a node that is no longer in the cluster."""
+        """Remove the proxy after this node has left the cluster."""
         await self.driver.remove()

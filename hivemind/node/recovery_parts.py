@@ -1,4 +1,4 @@
-"""The parts that prepare for the loss of the whole cluster, and that finish its restore."""
+"""The daemon components for disaster recovery: they back up the cluster state and finish a cluster restore."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads git repositories for the API. Their files are analysed in a child process, so they cannot block the daemon."""
+"""Inspects Git repositories for the API.
+
+The files are analysed in a child process, so that they cannot block the daemon.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ from runtime.user_urls import UserUrls
 
 
 async def inspect_checkout(request: InspectionRequest) -> ProjectDescription:
-    """Return what a deploy of the checkout would do. Cancelling ends the process. Raises InternalError and OSError."""
+    """Return a description of what deploying the checkout would do.
+
+    Cancellation stops the child process. Raises `InternalError` or `OSError`.
+    """
     done = await trio.run_process(
         oom_scores.unprotected(INSPECT_COMMAND),
         stdin=msgspec.msgpack.encode(request),
@@ -38,10 +44,10 @@ async def inspect_checkout(request: InspectionRequest) -> ProjectDescription:
 
 
 async def list_branches(urls: UserUrls, url: str, login: str, host_keys: Sequence[str]) -> tuple[str, list[str]]:
-    """Return the repository's default branch, and all branches. Raises CheckoutFailed and OSError."""
+    """Return the repository's default branch and all of its branches. Raises `CheckoutFailed` or `OSError`."""
 
     async def trust(_host_key: str) -> None:
-        """The first run of the stack pins the key."""
+        """Accept any SSH host key without storing it. The stack's first pipeline run pins the key."""
 
     with tempfile.TemporaryDirectory(prefix="hivemind-branches-") as folder:
         return await open_repository(url, login, urls, host_keys, trust, "change `host_key`").list_branches(

@@ -1,4 +1,4 @@
-"""Restarts the daemon by exec. The process keeps its ID, so this works under any service manager, and without one."""
+"""Restarts the daemon with `exec`. The PID is kept, so this works with or without a service manager."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _REAP_S = 1.0
 
 
 class Restart:
-    """A daemon's request to be restarted. Create it before the daemon starts any child process.
+    """Lets the daemon request its own restart. Create this before the daemon starts any child process.
 
     Attributes:
-        requested: set when the daemon should stop, so that `execute` can follow.
+        requested: set when the daemon should stop so that `execute` can be called.
         original_address: the address that this process advertised before its first restart.
     """
 
@@ -36,7 +36,7 @@ class Restart:
         self._read_settings = read_settings
 
     def request(self) -> None:
-        """Ask for a restart, unless the settings have become invalid: the next daemon would not start."""
+        """Request a restart, unless the settings have become invalid and would keep the new daemon from starting."""
         try:
             self._read_settings()
         except ConfigError as error:
@@ -53,14 +53,14 @@ class Restart:
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
     async def reap_children(self) -> None:
-        """Reap the previous daemon's children as they exit. After an ordinary restart, init does that."""
+        """Reap the child processes inherited across `exec` as they exit. After an ordinary restart, init does this."""
         while self._children:
             self._children = [pid for pid in self._children if not _reap(pid)]
             await trio.sleep(_REAP_S)
 
 
 def _reap(pid: int) -> bool:
-    """Return whether the child is gone."""
+    """Reap the child process if it has exited, and return whether it is gone."""
     try:
         return os.waitpid(pid, os.WNOHANG)[0] == pid
     except ChildProcessError:

@@ -1,4 +1,4 @@
-"""Reads the secrets that settings and pipelines name."""
+"""Reads the values of secrets that settings and pipelines refer to by name."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from hivemind.credentials.secret_values import SecretValues
 
 
 class SecretReader:
-    """The newest values. Both methods raise LookupError. `open` reads any version, and raises SecretUnavailable."""
+    """Reads the latest values of secrets.
+
+    `named` and `value` raise `LookupError` on failure. `open` reads any version, and raises `SecretUnavailable`.
+    """
 
     def __init__(self, fsm: StateMachine, values: SecretValues) -> None:
         self._fsm = fsm
         self.open = values.open
 
     def named(self, reference: str) -> bytes:
-        """The value of `name` in the namespace `default`, or of `namespace/name`."""
+        """Return the value of a secret given as `namespace/name`, or as `name` in the `default` namespace."""
         namespace, name = split(reference)
         return self.value(namespace or DEFAULT, name)
 

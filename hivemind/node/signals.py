@@ -1,4 +1,4 @@
-"""The daemon's signals: SIGTERM and SIGINT stop it, SIGHUP makes it read its settings again."""
+"""The daemon's signal handling: SIGTERM and SIGINT stop it, and SIGHUP reloads its settings."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ log = structlog.get_logger()
 
 
 class SettingsReload:
-    """Reads the settings again at SIGHUP. A new log level takes effect at once; all other changes need a restart, and
-    are logged by name.
+    """Reloads the settings on SIGHUP.
 
-    Certificate files need no signal: `api_server/tls.py` follows their changes.
+    A new log level takes effect immediately. All other changes need a restart, and their names are logged. Certificate
+    files need no signal, because `api_server/tls.py` watches them.
     """
 
     def __init__(self, config: DaemonConfig, read: Callable[[], DaemonConfig], threshold: Threshold) -> None:
@@ -51,9 +51,10 @@ async def watch(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """The first SIGTERM or SIGINT sets `stop`, the second cancels `scope`.
+    """Handle signals: the first SIGTERM or SIGINT sets `stop`, and the second cancels `scope`.
 
-    SIGHUP also arrives when the terminal is closed. Then it stops a daemon that was started there, unless by nohup(1).
+    SIGHUP normally calls `reload`. If it arrives because the daemon's terminal was closed, it stops the daemon instead,
+    unless the daemon was started with nohup(1).
     """
     heeded = [signal.SIGTERM, signal.SIGINT]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
@@ -73,7 +74,7 @@ async def watch(
 
 
 def _has_terminal() -> bool:
-    """Whether this process has a controlling terminal, and that is open."""
+    """Return whether this process has a controlling terminal that is still open."""
     try:
         os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY))
     except OSError:

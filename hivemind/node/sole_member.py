@@ -1,4 +1,4 @@
-"""Renews the expired certificate of a cluster's only member, which no other node could admit again."""
+"""Renews the expired certificate of a single-node cluster, where no other node could readmit the node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ log = structlog.get_logger()
 
 
 def renew_if_expired(data_dir: Path, now_s: float) -> None:
-    """Blocks. If this fails, `obtain_identity` tells the user what to do."""
+    """Renew the node's certificate if it has expired and this is the cluster's only node.
+
+    Does blocking I/O. If the renewal fails, `obtain_identity` later tells the user what to do.
+    """
     try:
         identity = Identity.load(data_dir)
     except (IdentityBroken, IdentityMissing):

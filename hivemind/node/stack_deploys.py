@@ -1,8 +1,8 @@
-"""The step `deploy` of pipelines whose target is a stack.
+"""Runs the `deploy` step of Git pipelines that deploy a whole stack.
 
-A child process runs the same code as the command line (`hivemind.deploying`), so a push deploys exactly as a person
-would. It reaches this node's API by a port on loopback that is open only meanwhile, because the usual port may be at
-another address, or ask for client certificates.
+A child process runs the same code as the CLI (`hivemind.deploying`), so a push deploys exactly as a user would. The
+child reaches this node's API through a loopback port that is open only during the deploy, because the normal port may
+be on another address or require client certificates.
 """
 
 from __future__ import annotations
@@ -53,11 +53,11 @@ _MOST_TRIES = 8
 
 
 class StackDeploys:
-    """Deploys stacks from checkouts.
+    """Deploys stacks from Git checkouts.
 
     Attributes:
-        key: signs the tokens of this daemon's runs.
-        api_connections: those of the child processes, for the API's server.
+        key: signs the API tokens of the pipeline runs on this daemon.
+        api_connections: the child processes' connections, which the API server accepts.
     """
 
     def __init__(self, fsm: StateMachine, open_secret: OpenSecret) -> None:
@@ -67,7 +67,7 @@ class StackDeploys:
         self._open_secret = open_secret
 
     def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None:
-        """Raise StepFailed unless the stack's owner may still deploy it, and read the secrets that it names."""
+        """Raise `StepFailed` unless the stack's owner may still deploy it and read the secrets that it uses."""
         try:
             identity = identify_run(self._fsm.state, _make_claims(self._fsm.state, pipeline, run), clock.now_s())
             identity.authorise_in(SEE_ENV, pipeline.namespace)
@@ -88,9 +88,9 @@ class StackDeploys:
         progress: Progress,
         is_superseded: Callable[[], Awaitable[bool]],
     ) -> None:
-        """Return when the deploy of the files in `checkout` has succeeded. Raises StepFailed and OSError.
+        """Deploy the files in `checkout`, and wait until the deploy succeeds. Raises `StepFailed` or `OSError`.
 
-        A repeated attempt gets the deploy that the run has already submitted, so no migration runs twice.
+        A retry resumes the deploy that the run has already submitted, so no migration runs twice.
         """
         await progress.begin(DEPLOY)
         root, config = Path(await trio.Path(checkout).resolve()), None
@@ -137,8 +137,11 @@ class StackDeploys:
     async def _choose_method(
         self, pipeline: Pipeline, run: PipelineRun, root: Path, settings: StackSettings, progress: Progress
     ) -> PipelineStack:
-        """Return the pipeline's config with the run's build method, and report an ignored file. Raises StepFailed."""
-        # Imported here, because the detector would take memory in each idle daemon.
+        """Return the pipeline's config with the build method for this run, and report any file that it ignores.
+
+        Raises `StepFailed` if the method cannot be chosen.
+        """
+        # Imported lazily, so that idle daemons do not spend memory on the detector.
         from api.formats.detection.method_choice import MethodChanged, choose_method
 
         state = self._fsm.state
@@ -162,7 +165,7 @@ class StackDeploys:
         return choice.config
 
     def _read_settings(self, stack: str) -> StackSettings:
-        """Return the settings as they are now, which may be newer than the run. Raises StepFailed."""
+        """Return the stack's current settings, which may be newer than the run. Raises `StepFailed`."""
         try:
             settings = read_settings(self._fsm.state, self._open_secret, stack)
         except SecretUnavailable as error:
@@ -176,9 +179,10 @@ class StackDeploys:
     async def _give_way(
         self, run: PipelineRun, progress: Progress, is_superseded: Callable[[], Awaitable[bool]]
     ) -> None:
-        """End the run, which only waits, when a newer one is to deploy. That may be the revert of a broken push.
+        """Wait for a newer run of the pipeline, and then end this run, which is only waiting, as superseded.
 
-        A webhook may arrive after the run has cloned its commit. Such a push brings nothing new, and does not end it.
+        The newer run may be the revert of a broken push. A webhook can arrive after this run has already cloned its
+        commit; such a push brings nothing new and does not end the run.
         """
         index, newer = self._fsm.watch.index, run
         while True:
@@ -193,10 +197,10 @@ class StackDeploys:
             log.info("pipeline_run_ended_elsewhere", run=run.id, reason=str(refusal))
 
     async def _wait_for_rollouts(self, run: PipelineRun, progress: Progress) -> None:
-        """Wait for the rollouts that would make the cluster refuse a deploy, such as a user's `app update`.
+        """Wait for rollouts that would make the cluster reject the deploy, such as a user's `app update`.
 
-        A chart's deploy cannot be queued. An earlier push whose rollouts are in its way is rolled back first, because
-        they may be broken, and take minutes to fail.
+        Deploys of Helm charts cannot be queued. If an earlier push's rollouts block such a deploy, they are rolled back
+        first, because they may be broken and take minutes to fail.
         """
         index, shown = self._fsm.watch.index, ""
         while awaited := min(_list_blocking_rollouts(state := self._fsm.state, run), default=""):
@@ -213,7 +217,10 @@ class StackDeploys:
 
 
 def _select_git_values(settings: StackSettings) -> dict[str, str]:
-    """Return the values of the variables that the pipeline shows."""
+    """Return the values of the variables that are visible in the pipeline.
+
+    The stack's own secret variables and the age decryption key are omitted.
+    """
     own = {name for name, each in settings.variables.items() if each.is_secret and not each.secret}
     return {name: each.value for name, each in settings.all_variables.items() if name not in {*own, KEY_VARIABLE}}
 
@@ -230,9 +237,9 @@ def _is_chart(state: State, stack: str) -> bool:
 
 
 def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
-    """Return the rollouts in progress behind which the cluster does not queue the run's deploy.
+    """Return the rollouts in progress that block the run's deploy, because it cannot be queued behind them.
 
-    Paused ones are left out, because they wait for a user.
+    Paused rollouts are omitted, because they wait for a user.
     """
     stack, rows = run.namespace, list_deploys(state, run.namespace)
     if any(row.source.run_id == run.id for row in rows):
@@ -251,7 +258,7 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
 
 
 def _make_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
-    """Return the claims of a run that executes `pipeline`, which may be outdated by now. Raises StepFailed."""
+    """Return the token claims for a run of `pipeline`, which may be outdated by now. Raises `StepFailed`."""
     owner = owners.find_owner(state, "pipeline", pipeline.name)
     if owner is None:
         raise StepFailed(f"the stack's owner was deleted; {advise_adoption(state, pipeline)}")

@@ -1,7 +1,7 @@
-"""Raises an alert when another cluster writes to the target of a backup schedule.
+"""Alerts when another cluster writes to the target of one of this cluster's backup schedules.
 
-That happens when a lost server returns after its cluster was restored elsewhere. Both clusters then serve, and each
-sees the other's objects, whose names have another mark. So both raise the alert.
+This happens when a lost server comes back after its cluster was restored elsewhere. Both clusters then serve traffic.
+Backup object names contain an owner mark, so each cluster recognizes the other's objects, and both raise the alert.
 """
 
 from __future__ import annotations
@@ -30,17 +30,20 @@ from runtime.volumes.backups.volume_backups import VolumeBackups
 log = structlog.get_logger()
 
 CHECK_INTERVAL_S = 1800.0
-"""Listing two weeks of WAL takes about 40 requests."""
+"""Interval between checks. It is long because listing two weeks of WAL takes about 40 requests."""
 RECENT_S = 25 * 3600.0
-"""How long a write counts: the alert lasts while the other cluster makes nightly backups."""
+"""How long a foreign write counts. The alert stays raised as long as the other cluster makes nightly backups."""
 _AHEAD_S = 3600.0
-"""A name with a later time is that of a wrong clock, and says nothing about when it was written."""
+"""Ignore names dated further than this into the future: a wrong clock says nothing about the time of the write."""
 _LISTING_S = 300.0
 _KIND = AlertKind.TARGET_SHARED
 
 
 def find_foreign_write(names: Iterable[str], own_mark: str, since_s: float, now_s: float) -> float | None:
-    """Return the Unix time of the last recent backup or WAL after `since_s` that has another mark than `own_mark`."""
+    """Return the Unix time of another cluster's latest recent backup or WAL chunk after `since_s`, or None.
+
+    An object belongs to another cluster if the owner mark in its name is not `own_mark`.
+    """
     times_s = []
     for text in names:
         if (name := parse_name(text)) is not None and not name.may_be_of(own_mark):
@@ -61,7 +64,7 @@ def describe_sharing(schedule: BackupSchedule, at_s: float) -> Problem:
 
 
 class TargetWatch:
-    """Checks the targets of this node's volumes: at the daemon's start, after each backup, and at intervals."""
+    """Checks the backup targets of this node's volumes at startup, after each backup, and periodically."""
 
     def __init__(
         self,
@@ -88,7 +91,7 @@ class TargetWatch:
             else:
                 due = [name for name, new in schedules.items() if _has_news(before.get(name, new), new)]
             before = schedules
-            # One after the other, since each listing of WAL takes memory.
+            # Check sequentially, because each WAL listing uses memory.
             for name in due:
                 with contained(f"backup schedule {name}"):
                     await self._check(name)
@@ -112,7 +115,7 @@ class TargetWatch:
                 # If the schedule needs to list its target, its backups report this.
                 log.info("backup_target_not_checked", schedule=name, reason=str(error) or "no response")
                 return
-            # Earlier objects are those of the lost cluster, or of the target's earlier use.
+            # Older objects come from the lost cluster, or from an earlier use of the target.
             since_s = max(schedule.updated_at_s, state.cluster.created_at_s)
             mark = self._backups.mark_owner(schedule)
             at_s = await trio.to_thread.run_sync(find_foreign_write, names, mark, since_s, clock.now_s())

@@ -31,9 +31,9 @@ log = structlog.get_logger()
 
 CHECK_INTERVAL_S = 5.0
 REFRESH_S = 60.0
-"""How often the figures in raised alerts are updated. Each update is an entry of the cluster's log."""
+"""How often the numbers in active alerts are updated. Each update is a Raft log entry."""
 FULL_ROOM, NEARLY_FULL_ROOM, RECOVERED_ROOM = 0.2, 2.0, 2.4
-"""Values of `Disk.room`: 1 %, 10 % and 12 % free, and at most 1, 10 and 12 GiB."""
+"""Thresholds for `Disk.room`. They correspond to 1 %, 10 % and 12 % free, capped at 1, 10 and 12 GiB."""
 _KIND = AlertKind.VOLUME_FULL
 _USERS_NAMED = 3
 
@@ -41,7 +41,10 @@ _USERS_NAMED = 3
 def describe_space(
     volume: Volume, node_id: str, users: Sequence[str], disk: Disk, *, raised: bool, pooled: bool = False
 ) -> Problem | None:
-    """Return the alert about a volume; None if it has room. `raised`: whether there is an alert already."""
+    """Return the alert for a volume that is low on space, or None if it has enough.
+
+    `raised` says whether the alert is already active, in which case more free space is needed to clear it.
+    """
     if disk.room >= (RECOVERED_ROOM if raised else NEARLY_FULL_ROOM):
         return None
     is_full = disk.room < FULL_ROOM
@@ -80,7 +83,10 @@ def plan(
     *,
     refresh: bool,
 ) -> list[RaiseAlert | ResolveAlert]:
-    """Make the alerts match `disks`. Without `refresh`, a message whose figures alone have changed stays as it is."""
+    """Return the commands that make the volume alerts match `disks`.
+
+    Unless `refresh` is set, an alert is not updated if only its numbers have changed.
+    """
 
     def plan_volume(name: str) -> Iterator[RaiseAlert | ResolveAlert]:
         subject, volume, disk = live_id(name, node_id), state.volumes.get(name), disks[name]
@@ -96,7 +102,10 @@ def plan(
 
 
 class VolumeWatch:
-    """Measures this node's volumes, and proposes their alerts. `caught_up` returns once the replica has caught up."""
+    """Measures the free space of this node's volumes, and raises and resolves their alerts.
+
+    `caught_up` waits until the local state has caught up with the leader.
+    """
 
     def __init__(
         self,
@@ -113,7 +122,7 @@ class VolumeWatch:
         self._caught_up = caught_up
         self._writers: dict[str, list[Task]] = {}
         self._inputs: tuple[object, ...] | None = None
-        """The tables from which `_writers` follow."""
+        """The state tables from which `_writers` was computed."""
         self._chosen_for: object = None
         self._refresh_at_s = 0.0
 
@@ -142,7 +151,7 @@ class VolumeWatch:
         await try_commands(self._proposer, plan(state, self._node_id, writers, self._space.disks, refresh=refresh))
 
     async def _choose(self, state: State, watched: Mapping[str, Sequence[Task]]) -> None:
-        """Ask the engine for the volumes' directories, but only after a change that can have given them other ones."""
+        """Look up the volumes' directories in the engine, but only after a change that may have moved them."""
         causes = {
             name: (
                 state.volumes.get(name),

@@ -1,12 +1,13 @@
-"""The daemon's log and its metrics.
+"""The daemon's logging and Prometheus metrics.
 
-logs.py            structured events on standard error
-metrics.py         the metrics; gossip_metrics.py, dns_metrics.py, container_metrics.py, request_metrics.py,
-                   export_metrics.py: those of gossip, of names, of what containers use, of requests to the domains of
-                   apps, and of what other systems get
-part_metrics.py    the metrics of parts that fail
-mirror_metrics.py  the lag of this node's copies of volumes
+logs.py            structured log events on standard error
+metrics.py         the metrics registry, and the node, container, scheduler and Raft metrics
+gossip_metrics.py  gossip metrics; dns_metrics.py: DNS resolver metrics
+container_metrics.py  the resource usage of containers; request_metrics.py: HTTP requests to app domains
+export_metrics.py  metrics about exports to other systems
+part_metrics.py    metrics about failing daemon components
+mirror_metrics.py  the replication lag of this node's volume mirrors
 address_metrics.py the floating addresses that this node holds
-loop_lag.py        how long single steps block the event loop
+loop_lag.py        measures how long individual task steps block the event loop
 service_manager.py notifies systemd of the daemon's state
 """

@@ -1,4 +1,4 @@
-"""The metrics of the floating addresses on LANs."""
+"""Prometheus metrics for floating IP addresses on LANs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from hivemind.observability.metrics import Source
 
 
 def collect_address_metrics(list_held: Callable[[], Iterable[tuple[str, bool]]]) -> Source:
-    """`list_held` returns the addresses that this node is a candidate for, each with whether it holds it."""
+    """Return a metrics source that shows which floating addresses this node holds.
+
+    `list_held` returns (address, whether it is held) for each address that this node is a candidate for.
+    """
 
     def collect() -> Iterator[Metric]:
         held = GaugeMetricFamily(

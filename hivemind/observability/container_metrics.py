@@ -1,4 +1,4 @@
-"""Metrics of the usage of each replica on this node, from the samples of its history."""
+"""Prometheus metrics for the resource usage of each container on this node, taken from its usage history."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _LABELS = ("container", "app", "namespace")
 
 
 def of_usage(newest: Callable[[], Mapping[str, ReplicaUsage]]) -> Source:
-    """The figures of the last sample, which is at most 15 s old."""
+    """Return a metrics source for the latest usage sample, which is at most 15 s old."""
 
     def collect() -> Iterator[Metric]:
         cpu = CounterMetricFamily("hivemind_container_cpu_seconds", "CPU time used since the start", labels=_LABELS)

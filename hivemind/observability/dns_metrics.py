@@ -1,4 +1,4 @@
-"""The metrics of this node's DNS resolver."""
+"""Prometheus metrics for this node's DNS resolver."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.network.dns.server import DnsCounters
 
 
 def of_names(counters: DnsCounters) -> Source:
-    """`counters` are read at each request for metrics."""
+    """Return a metrics source that reads the resolver's `counters` on every scrape."""
 
     def collect() -> Iterator[Metric]:
         yield counter("dns_queries", "Queries received by this node's resolver", counters.queries)

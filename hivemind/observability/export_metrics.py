@@ -1,4 +1,4 @@
-"""Metrics of what this node sends to other systems."""
+"""Prometheus metrics for this node's exports of logs, traces and metrics to other systems."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hivemind.observability.metrics import Source
 
 
 def of_exports(statuses: Callable[[], Iterable[ExportStatus]]) -> Source:
-    """Exports that are off are left out."""
+    """Return a metrics source for the status of each export. Disabled exports are omitted."""
 
     def collect() -> Iterator[Metric]:
         failing = GaugeMetricFamily("hivemind_export_failing", "1 if an export is failing", labels=["export"])

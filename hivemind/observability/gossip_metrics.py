@@ -1,4 +1,4 @@
-"""The metrics of gossip."""
+"""Prometheus metrics for the gossip membership protocol."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _QUEUES = ("news", "events", "vitals")
 
 
 def of_gossip(health: Callable[[], Health]) -> Source:
-    """`health`: returns the counters of this member."""
+    """Return a metrics source for gossip. `health` returns this member's counters."""
 
     def collect() -> Iterator[Metric]:
         figures = health()

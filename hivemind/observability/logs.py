@@ -1,4 +1,4 @@
-"""The log: structured events on standard error, for people (console) or for machines (json)."""
+"""The daemon's logging setup: structured events on standard error, in console or JSON format."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.container_access import LogLine
 from runtime.engine.log_notices import missing_lines
 
 OWN_LINES = 10_000
-"""The lines that wait for the export; older ones are dropped, and a notice says how many."""
+"""The maximum number of lines buffered for export. Older lines are dropped, and a notice reports how many."""
 
 
 class Threshold:
@@ -32,7 +32,7 @@ class Threshold:
 
 
 class OwnLines:
-    """A structlog processor that keeps the newest events for the export of logs, while it is open.
+    """A structlog processor that buffers the daemon's recent events for log export, between `open` and `close`.
 
     Events may come from any thread.
     """
@@ -55,7 +55,7 @@ class OwnLines:
         return event
 
     def open(self, level: str) -> None:
-        """Keep new events from `level` on."""
+        """Start buffering events at `level` and above."""
         self._level = NAME_TO_LEVEL[level]
 
     def close(self) -> None:
@@ -63,18 +63,18 @@ class OwnLines:
         self._lines.clear()
 
     def take(self) -> list[tuple[str, LogLine]]:
-        """The new events, with their levels."""
+        """Remove and return the buffered events, each with its level."""
         lines = [self._lines.popleft() for _ in range(len(self._lines))]
         missing, self._missing = self._missing, 0
         return [("warning", missing_lines(missing, lines[0][1].timestamp_s)), *lines] if missing else lines
 
 
 own_lines = OwnLines()
-"""Global, as the configuration of structlog is."""
+"""The export buffer. It is global because structlog's configuration is."""
 
 
 class StandardError:
-    """A logger that drops lines that cannot be written. The next line that can be written says how many.
+    """A stderr logger that drops lines it cannot write, and reports their number with the next line.
 
     A full disk or a closed terminal must not raise an error in the code that logs.
     """
@@ -99,14 +99,14 @@ class StandardError:
 
 
 def rename_stack(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
-    """The console format takes a field named `stack` for a stack trace, and prints it on a line of its own."""
+    """Rename the field `stack` to `stack_name`, because the console renderer would print it as a stack trace."""
     if "stack" in event:
         event["stack_name"] = event.pop("stack")
     return event
 
 
 def configure(*, level: str, fmt: str) -> Threshold:
-    """Configures structlog, and shows records of the standard library's loggers from `warning` on."""
+    """Configure structlog, and let standard library loggers print warnings and above."""
     threshold, output = Threshold(level), StandardError()
     renderer: structlog.typing.Processor = (
         structlog.processors.JSONRenderer()

@@ -1,4 +1,4 @@
-"""Measures how long single steps hold the event loop. All other tasks of the daemon wait for the step to end."""
+"""Measure how long individual task steps block the event loop, delaying all other tasks of the daemon."""
 
 from __future__ import annotations
 
@@ -13,10 +13,13 @@ _CPU_READ_S = 0.002
 
 
 class LagReport(Struct, frozen=True):
-    """`steps_over` counts the steps that took longer than each of BUCKETS_S. `longest_task` took the longest step.
+    """Statistics about slow task steps on the event loop.
 
-    `longest_cpu_s` is the most CPU time of a step. A long step with little CPU time means that the kernel ran another
-    process meanwhile. Up to 2 ms of the figure may belong to earlier steps.
+    `steps_over` counts the steps that took longer than each of BUCKETS_S. `longest_task` is the task with the longest
+    step.
+
+    `longest_cpu_s` is the highest CPU time of any step, of which up to 2 ms may belong to earlier steps. A long step
+    with little CPU time means that the kernel was running another process.
     """
 
     longest_s: float
@@ -27,12 +30,13 @@ class LagReport(Struct, frozen=True):
 
 
 class LoopLag(trio.abc.Instrument):
-    """A trio instrument that reads the clock once for each step, and once before the loop waits for I/O.
+    """A trio instrument that times every task step.
 
-    A read of the thread's CPU clock is a system call and takes ten times as long. So that clock is read after long
-    steps, and otherwise at most every 2 ms.
+    It reads the clock once per step, and once before the loop waits for I/O. Reading the thread's CPU clock is a system
+    call and ten times slower, so that happens only after long steps, and otherwise at most every 2 ms.
 
-    Steps count from `begin` on. Before that, making the parts of the daemon holds the loop, and no task waits for it.
+    Steps are counted only after `begin`. Before that, building the daemon's components blocks the loop, but no task is
+    waiting.
     """
 
     def __init__(self) -> None:
@@ -48,7 +52,7 @@ class LoopLag(trio.abc.Instrument):
         self._counts = False
 
     def begin(self) -> None:
-        """Starts counting with the next step."""
+        """Start counting from the next step."""
         self._counts = True
         self._began_s = math.inf
 
@@ -68,7 +72,7 @@ class LoopLag(trio.abc.Instrument):
         self._began_s, self._task = math.inf, None
 
     def _note(self, step_s: float) -> None:
-        """Counts a long step of `_task` that has ended."""
+        """Record a slow step that `_task` has just finished."""
         if not self._counts or self._task is None:
             return
         for i, bound_s in enumerate(BUCKETS_S):

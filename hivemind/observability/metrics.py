@@ -1,4 +1,4 @@
-"""The daemon's metrics in Prometheus' text format, collected at each request."""
+"""The daemon's metrics in the Prometheus text format, collected on every scrape."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def histogram(name: str, about: str, latencies: Latencies) -> Metric:
 
 
 class Metrics:
-    """A registry of sources: functions that yield metrics from the counters of a part of the daemon."""
+    """A registry of metrics sources: functions that yield the current metrics of one daemon component."""
 
     def __init__(self) -> None:
         process = CollectorRegistry(auto_describe=False)
@@ -52,16 +52,16 @@ class Metrics:
         self._sources: list[tuple[Collector, Source]] = [("node", process.collect)]
 
     def add(self, collector: Collector, source: Source) -> None:
-        """`collector`: the group of the source's metrics."""
+        """Register a source. `collector` is the group that its metrics belong to."""
         self._sources.append((collector, source))
 
     def render(self, collectors: Container[str] = COLLECTORS) -> bytes:
-        """`collectors`: the groups to include."""
+        """Return the metrics of the groups in `collectors`, in the Prometheus text format."""
         return generate_latest(_Families([source for group, source in self._sources if group in collectors]))
 
 
 class _Families:
-    """The metrics of `sources`, in the form that `generate_latest` needs."""
+    """Adapts `sources` to the collector interface that `generate_latest` expects."""
 
     def __init__(self, sources: Iterable[Source]) -> None:
         self._sources = sources
@@ -75,7 +75,7 @@ class _Families:
 
 
 def of_nodes(fsm: StateMachine) -> Source:
-    """The nodes of the cluster, and how far this one has applied its log."""
+    """Return a metrics source for the cluster's node counts and this node's applied log index."""
 
     def collect() -> Iterator[Metric]:
         nodes = [node for node in fsm.state.nodes.values() if node.status is not NodeStatus.LEFT]
@@ -100,7 +100,7 @@ def of_containers(fsm: StateMachine) -> Source:
 
 
 def of_health(fsm: StateMachine) -> Source:
-    """The health of containers, and the alerts."""
+    """Return a metrics source for container health and alert counts."""
 
     def collect() -> Iterator[Metric]:
         state = fsm.state
@@ -129,7 +129,7 @@ def of_scheduler(fsm: StateMachine) -> Source:
 
 
 def of_vitals(newest: Callable[[], NodeVitals | None]) -> Source:
-    """The load of this machine."""
+    """Return a metrics source for this machine's CPU, memory and disk usage."""
 
     def collect() -> Iterator[Metric]:
         vitals = newest()
@@ -149,7 +149,7 @@ def of_vitals(newest: Callable[[], NodeVitals | None]) -> Source:
 
 
 def counts(name: str, about: str, label: str, values: Iterable[str]) -> Metric:
-    """How often each value occurs, with the value as `label`."""
+    """Return a gauge that counts how often each of `values` occurs, with the value in the label `label`."""
     metric = GaugeMetricFamily(f"hivemind_{name}", about, labels=[label])
     for value, count in sorted(Counter(values).items()):
         metric.add_metric([value], count)
@@ -157,7 +157,7 @@ def counts(name: str, about: str, label: str, values: Iterable[str]) -> Metric:
 
 
 def of_raft(raft: RaftNode) -> Source:
-    """Raft on this node."""
+    """Return a metrics source for this node's Raft state."""
 
     def collect() -> Iterator[Metric]:
         yield gauge("raft_term", "Raft term", raft.term)
@@ -195,7 +195,7 @@ def _of_raft_figures(figures: RaftMetrics) -> Iterator[Metric]:
 
 
 def of_images(counts: ImageCounts) -> Source:
-    """The unused images that this node has removed."""
+    """Return a metrics source for the unused images that this node has removed."""
 
     def collect() -> Iterator[Metric]:
         yield counter("images_removed", "Unused images removed from this node", counts.removed)
@@ -205,7 +205,7 @@ def of_images(counts: ImageCounts) -> Source:
 
 
 def of_loop(lag: LoopLag) -> Source:
-    """How long steps held the event loop."""
+    """Return a metrics source for how long task steps blocked the event loop."""
 
     def collect() -> Iterator[Metric]:
         report = lag.report()
@@ -221,7 +221,7 @@ def of_loop(lag: LoopLag) -> Source:
 
 
 def of_struct(prefix: str, about: str, snapshot: Callable[[], object]) -> Source:
-    """Every number of a frozen Struct as a gauge ``hivemind_<prefix>_<field>``."""
+    """Return a metrics source that exposes a Struct's numeric fields as gauges ``hivemind_<prefix>_<field>``."""
 
     def collect() -> Iterator[Metric]:
         struct = snapshot()
@@ -234,7 +234,7 @@ def of_struct(prefix: str, about: str, snapshot: Callable[[], object]) -> Source
 
 
 def of_policies(counts: Callable[[], Mapping[tuple[str, str], int]]) -> Source:
-    """New connections that network policies allowed or refused in this node's kernel."""
+    """Return a metrics source for the new connections that network policies allowed or rejected on this node."""
 
     def collect() -> Iterator[Metric]:
         about = "Packets of new connections that a network policy let pass or refused here"

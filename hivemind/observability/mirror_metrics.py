@@ -1,4 +1,4 @@
-"""The metrics of the copies that this node has of other nodes' volumes."""
+"""Prometheus metrics for this node's mirrors of other nodes' volumes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hivemind.observability.metrics import Source
 
 
 def collect_copy_metrics(list_lags: Callable[[], Iterable[tuple[str, float]]]) -> Source:
-    """`list_lags` returns volumes, each with the age of its copy in seconds."""
+    """Return a metrics source for replication lag. `list_lags` returns (volume name, lag in seconds) pairs."""
 
     def collect() -> Iterator[Metric]:
         lags = GaugeMetricFamily(

@@ -1,4 +1,4 @@
-"""The metrics of the daemon's supervised parts."""
+"""Prometheus metrics for the daemon's supervised components."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from runtime.supervision.failures import Failures
 
 
 def collect_part_metrics(failures: Failures) -> Source:
-    """Return the source that counts the errors of each part, and its units that fail now."""
+    """Return a metrics source for each component's error count, and its number of currently failing units."""
 
     def collect() -> Iterator[Metric]:
         failing = GaugeMetricFamily("hivemind_part_failing", "Units of a component that are failing", labels=["part"])

@@ -1,4 +1,4 @@
-"""Metrics of the requests to the domains of apps that this node has answered."""
+"""Prometheus metrics for the HTTP requests to app domains that this node has served."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from runtime.proxy.figures import CLASSES, Requests
 
 
 def of_requests(totals: Callable[[], Mapping[tuple[str, str], Requests]]) -> Source:
-    """The totals by namespace and app, which are at most 15 s old."""
+    """Return a metrics source for the request totals by namespace and app, which are at most 15 s old."""
 
     def collect() -> Iterator[Metric]:
         labels = ("app", "namespace")

@@ -1,6 +1,7 @@
-"""Tells systemd how far the daemon is (sd_notify(3)), and asks it about the machine. Does nothing without systemd.
+"""Notify systemd of the daemon's state (sd_notify(3)), and query systemd. Does nothing without systemd.
 
-A daemon that waits for other machines counts as started: `systemctl start` on one machine must not wait for another.
+A daemon that is waiting for other machines counts as started, so that `systemctl start` on one machine does not block
+on another.
 """
 
 from __future__ import annotations
@@ -19,17 +20,20 @@ _ASK_TIMEOUT_S = 5.0
 
 
 def is_service() -> bool:
-    """Whether a service manager has started this daemon, and so nobody reads its output."""
+    """Return whether a service manager started this daemon, in which case no user is watching its output."""
     return bool(os.environ.get("NOTIFY_SOCKET"))
 
 
 def started(status: str) -> None:
-    """The daemon runs. `systemctl status` shows `status`."""
+    """Notify systemd that the daemon is ready. `systemctl status` shows the text `status`."""
     _notify(f"READY=1\nSTATUS={_one_line(status)}")
 
 
 def leaving() -> None:
-    """The node leaves its cluster, and the daemon ends afterwards. `hivemind.machine.service` waits for that."""
+    """Notify systemd that the node is leaving its cluster and will then exit.
+
+    `hivemind.machine.service` waits while this status is set.
+    """
     _notify(f"STATUS={LEAVING}")
 
 
@@ -38,34 +42,37 @@ def stopping() -> None:
 
 
 def delay_stop(status: str, seconds: float) -> None:
-    """The daemon stops, and may take `seconds` from now, whatever the unit's `TimeoutStopSec` is."""
+    """Notify systemd that the daemon is stopping and needs up to `seconds` more, overriding `TimeoutStopSec`."""
     _notify(f"STOPPING=1\nSTATUS={_one_line(status)}\nEXTEND_TIMEOUT_USEC={round(seconds * 1e6)}")
 
 
 async def is_machine_stopping() -> bool:
-    """Ask systemd whether the machine reboots or powers off. False without systemd, and if it does not answer."""
+    """Return whether the machine is rebooting or powering off. False if systemd is absent or does not respond."""
     return await _ask("is-system-running") == "stopping"
 
 
 async def is_stopping_for_good() -> bool:
-    """Ask systemd whether no further daemon follows: after `systemctl stop` or at a shutdown, but not in a restart."""
+    """Return whether the daemon is being stopped by `systemctl stop` or a shutdown, rather than restarted."""
     # The columns are the job's number, its unit, its type and its state.
     job = (await _ask("list-jobs", "--no-legend", "--full", "hivemind.service")).split()
     return job[2:3] == ["stop"] or await is_machine_stopping()
 
 
 async def is_main_process() -> bool:
-    """Ask systemd whether this process is its service `hivemind`. Any child of a service inherits NOTIFY_SOCKET."""
+    """Return whether this is the main process of the systemd service `hivemind`.
+
+    NOTIFY_SOCKET does not prove this, because every child of a service inherits it.
+    """
     return await _ask("show", "--property", "MainPID", "--value", "hivemind.service") == str(os.getpid())
 
 
 async def _ask(*arguments: str) -> str:
-    """Return the output of systemctl; "" without systemd, and if it does not answer."""
+    """Run systemctl and return its output, or "" if systemd is absent or does not respond."""
     if not is_service():
         return ""
     try:
         with trio.fail_after(_ASK_TIMEOUT_S):
-            # The exit status of `is-system-running` is 0 only in the state `running`.
+            # Ignore the exit status: `is-system-running` fails in every state except `running`.
             done = await trio.run_process(
                 ["systemctl", *arguments], capture_stdout=True, stderr=subprocess.DEVNULL, check=False
             )

@@ -1,6 +1,7 @@
-"""Asks the candidates who holds each floating address on a LAN, while this node leads, and reports what it sees.
+"""Monitors floating IP addresses on a LAN from the leader, by polling the nodes that may hold each one.
 
-The nodes choose the holder among themselves. The leader only turns their answers into events and alerts.
+The nodes elect the holder among themselves, with VRRP. The leader only turns their responses into events, and into
+alerts if an address has no holder or several.
 """
 
 from __future__ import annotations
@@ -31,13 +32,15 @@ log = structlog.get_logger()
 
 LOOK_S = 2.0
 LASTING_S = 10.0
-"""How long a problem must be seen before its alert. The nodes answer at different moments, so a move can look like no
-holder, or like two."""
+"""How long a problem must persist before it raises an alert.
+
+The nodes respond at different moments, so a normal move can briefly look like no holder, or like two.
+"""
 _KINDS = (AlertKind.ADDRESS_UNHELD, AlertKind.ADDRESS_CONTESTED)
 _REASONS = 3
 
 Answers = Mapping[str, Mapping[str, AddressStatus]]
-"""By node id and address. Nodes that have not answered are missing."""
+"""Address statuses by node id and address. Nodes that did not respond are missing."""
 
 
 def list_watched(state: State) -> list[FloatingAddress]:
@@ -45,13 +48,13 @@ def list_watched(state: State) -> list[FloatingAddress]:
 
 
 class Observer:
-    """Remembers since when it has seen each problem. Pure."""
+    """Turns poll results into commands, tracking how long each problem has persisted. Does no I/O."""
 
     def __init__(self) -> None:
         self._since_s: dict[tuple[AlertKind, str], float] = {}
 
     def plan(self, state: State, answers: Answers, now_s: float, wall_s: float) -> list[AnyCommand]:
-        """Return the commands for one round of answers. `wall_s` is Unix time."""
+        """Return the commands for one round of responses. `wall_s` is Unix time."""
         rows, before, self._since_s = list_watched(state), self._since_s, {}
         commands: list[AnyCommand] = [*resolve_alerts(state, _KINDS, kept={row.address for row in rows})]
         for row in rows:
@@ -72,7 +75,10 @@ class Observer:
 def _judge(
     state: State, row: FloatingAddress, found: Mapping[str, AddressStatus], holders: list[str]
 ) -> Iterator[tuple[AlertKind, str]]:
-    """Yield the message for each kind of alert: "" if it does not apply, and nothing if the answers do not tell."""
+    """Yield (alert kind, message) for an address, with "" if the alert does not apply.
+
+    A kind is omitted if the responses are inconclusive.
+    """
     contested = (
         f"nodes {name_nodes(holders)} hold floating address {row.address} simultaneously, so connections break. A"
         " firewall may drop VRRP (IP protocol 112) between them, or they are not on the same LAN"
@@ -80,7 +86,8 @@ def _judge(
     yield AlertKind.ADDRESS_CONTESTED, contested if len(holders) > 1 else ""
     candidates = list_candidates(state, row)
     silent = [node for node in candidates if node.id not in found]
-    # keepalived outlives its daemon. A fit node that has not taken the address hears such a holder.
+    # A silent node may still hold the address, because keepalived outlives its daemon. A healthy node that has not
+    # taken the address suggests such a holder.
     may_be_held = any(not each.problem for each in found.values()) or any(
         node.status is NodeStatus.RESTARTING for node in silent
     )
@@ -104,7 +111,10 @@ def _judge(
 
 
 class AddressWatch:
-    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+    """The polling loop, which runs on every node but acts only on the leader.
+
+    `proposer` must submit only to this node's own Raft log.
+    """
 
     def __init__(
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]

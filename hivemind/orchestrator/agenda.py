@@ -1,4 +1,4 @@
-"""When apps and jobs have to be looked at although nothing changes, as for a job with a schedule."""
+"""Timers that make the orchestrator re-examine an app or job at a set time, such as a job's next run."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from collections.abc import Iterable
 
 
 class Agenda:
-    """One instant for each name, in Unix seconds."""
+    """A set of named timers, each with one due time in Unix seconds."""
 
     def __init__(self) -> None:
         self._at_s: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
 
     def note(self, name: str, at_s: float) -> None:
-        """Set the instant for `name`, in place of its last one; infinity removes it."""
+        """Set or replace the timer for `name`. A time of infinity removes it."""
         if at_s == float("inf"):
             self._at_s.pop(name, None)
         elif self._at_s.get(name) != at_s:
@@ -22,14 +22,14 @@ class Agenda:
             heapq.heappush(self._heap, (at_s, name))
 
     def due(self, wall_s: float) -> Iterable[str]:
-        """The names whose instant has come. They stay due until `note` sets another instant."""
+        """Return the names whose timers have expired. They stay due until `note` sets a new time."""
         if self.next_s > wall_s:
             return ()
         return [name for name, at_s in self._at_s.items() if at_s <= wall_s]
 
     @property
     def next_s(self) -> float:
-        """The first instant; infinity if there is none."""
+        """The earliest due time, or infinity if there are no timers."""
         # Entries that `note` replaced stay in the heap until they reach the top.
         while self._heap and self._at_s.get(self._heap[0][1]) != self._heap[0][0]:
             heapq.heappop(self._heap)

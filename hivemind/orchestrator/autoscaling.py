@@ -1,10 +1,12 @@
-"""Scales apps by the CPU that their replicas use.
+"""Horizontal autoscaling of apps by CPU usage.
 
-The rule is that of Kubernetes' horizontal pod autoscaler: as many replicas as bring the mean use to the target, with no
-change within a tolerance. Replicas without a measurement count as idle when the number would rise, and as using their
-target when it would fall, so that missing data changes nothing. To smooth the result, the number rises only to the
-lowest, and falls only to the highest, recommendation within the app's windows. A new leader has no recommendations yet,
-so it, too, waits for a whole window before it scales an app down.
+The rule is that of Kubernetes' horizontal pod autoscaler: choose the replica count that brings the mean usage to the
+target, and change nothing within a tolerance. Replicas without a measurement count as idle when scaling up, and as
+exactly on target when scaling down, so that missing data changes nothing.
+
+To smooth the result, the count rises only to the lowest, and falls only to the highest, recommendation within the app's
+stabilisation windows. A new leader has no recommendations yet, so it too waits a whole window before scaling an app
+down.
 """
 
 from __future__ import annotations
@@ -26,12 +28,12 @@ DEFAULT_CORES = 1.0
 """The cores that `cpu_target` is a percentage of, if the app requests no CPU."""
 GROWTH = 2
 GROWTH_LEAST = 4
-"""One step at most doubles the number or adds 4, whichever is more (Kubernetes' default policies)."""
+"""One step at most doubles the replica count or adds 4, whichever is more (Kubernetes' default policies)."""
 _ROUNDING = 1e-6
 
 
 class Recommendation(Struct, frozen=True):
-    """A number of replicas, valid from `at_s` on the loop's clock until the next recommendation."""
+    """A recommended replica count, valid from `at_s` (event loop time) until the next recommendation."""
 
     at_s: float
     replicas: int
@@ -39,7 +41,7 @@ class Recommendation(Struct, frozen=True):
 
 
 class _Watched(Struct):
-    """The history of one app. `recommendations` begin with the number of replicas at the start, oldest first."""
+    """One app's recommendation history, oldest first. It starts with the app's initial replica count."""
 
     created_at_s: float
     replicas: int
@@ -47,7 +49,7 @@ class _Watched(Struct):
     recommendations: list[Recommendation]
 
     def add(self, new: Recommendation, longest_s: float) -> None:
-        """Add one, and forget those that ended more than `longest_s` ago."""
+        """Append a recommendation, and drop those that ended more than `longest_s` ago."""
         history = self.recommendations
         if history[-1].replicas == new.replicas:
             new = Recommendation(history.pop().at_s, new.replicas, new.reason)
@@ -57,7 +59,7 @@ class _Watched(Struct):
 
 
 class Autoscaling:
-    """The CPU use and the recommendations of one term."""
+    """The autoscaler's state for one leadership term: CPU measurements and recommendations."""
 
     def __init__(self) -> None:
         self.use = CpuUse()
@@ -66,11 +68,11 @@ class Autoscaling:
         self._watched: dict[str, _Watched] = {}
 
     def touched(self, apps: Iterable[str]) -> None:
-        """Note that these apps, or tasks of theirs, were written."""
+        """Record that these apps, or their tasks, have changed."""
         self._touched.update(apps)
 
     def apps(self, state: State) -> frozenset[str]:
-        """The names of the apps that are scaled by CPU use."""
+        """Return the names of the apps that have autoscaling enabled."""
         for name in self._touched:
             app = state.apps.get(name)
             if app is not None and app.spec.autoscale is not None:
@@ -82,7 +84,7 @@ class Autoscaling:
         return frozenset(self._names)
 
     def look(self, state: State, now_s: float) -> None:
-        """Make a recommendation for each app from the latest measurements. `now_s` is the loop's clock."""
+        """Record a recommendation for each app from the latest measurements. `now_s` is event loop time."""
         kept: set[str] = set()
         for name in self.apps(state):
             with contained(f"app {name}"):
@@ -97,7 +99,10 @@ class Autoscaling:
         self.use.keep_only(kept)
 
     def _watch(self, app: App, now_s: float) -> _Watched:
-        """The history of `app`. It starts again when a user changes the number, which then holds for a whole window."""
+        """Return the app's history, resetting it if a user has changed the replica count.
+
+        A manually set count thus holds for a whole window.
+        """
         watched, replicas = self._watched.get(app.name), app.spec.replicas
         if watched is not None and watched.created_at_s == app.created_at_s:
             ours = app.autoscaled is not None and app.autoscaled.replicas == replicas
@@ -109,7 +114,7 @@ class Autoscaling:
         return watched
 
     def plan(self, state: State, now_s: float) -> list[ScaleApp]:
-        """Scale the apps whose recommendations ask for another number. `now_s` is the loop's clock."""
+        """Return commands that scale apps to their recommended counts. `now_s` is event loop time."""
         commands = []
         for name in sorted(self.apps(state)):
             app, watched = state.apps[name], self._watched.get(name)
@@ -132,7 +137,7 @@ def _windows_s(app: App) -> tuple[float, float]:
 
 
 def measured_tasks(state: State, app: App) -> list[Task]:
-    """The replicas whose use counts: those that receive requests."""
+    """Return the replicas whose CPU usage counts: those that receive requests."""
     return [task for task in state.list_app_tasks(app.name) if task.serving and not state.is_on_standby(task)]
 
 
@@ -148,7 +153,10 @@ def recommend(app: App, used: Mapping[str, float], now_s: float) -> Recommendati
 
 
 def replicas_for(autoscale: Autoscale, target: float, replicas: int, measured: int, used: float) -> int:
-    """The number that brings the mean use to `target` cores, if `measured` of `replicas` use `used` cores together."""
+    """Return the replica count that brings the mean usage to `target` cores.
+
+    `measured` of the `replicas` have measurements, and use `used` cores in total.
+    """
     unmeasured = max(0, replicas - measured)
     at_most = used + unmeasured * target
     wanted = replicas
@@ -164,7 +172,10 @@ def _ceil(value: float) -> int:
 
 
 def stabilised(history: Iterable[Recommendation], replicas: int, autoscale: Autoscale, now_s: float) -> int:
-    """The number nearest to `replicas` within the recommendations of both windows. Each window has the latest one."""
+    """Return the count nearest to `replicas` that the scale-up and scale-down windows' recommendations allow.
+
+    Each window includes at least the latest recommendation.
+    """
     history = list(history)
     up, down = _since(history, now_s - autoscale.up_window_s), _since(history, now_s - autoscale.down_window_s)
     least, most = min(each.replicas for each in up), max(each.replicas for each in down)
@@ -172,6 +183,6 @@ def stabilised(history: Iterable[Recommendation], replicas: int, autoscale: Auto
 
 
 def _since(history: list[Recommendation], at_s: float) -> list[Recommendation]:
-    """The recommendations after `at_s`, and the one that was valid then."""
+    """Return the recommendations after `at_s`, and the one that was valid at that time."""
     first = next((i for i, each in enumerate(history) if each.at_s > at_s), len(history))
     return history[max(0, first - 1) :]

@@ -1,7 +1,8 @@
-"""Starts backups of volumes by schedule, repeats failed ones, and ends those whose node is lost.
+"""Starts scheduled volume backups, retries failed ones, and fails those whose node is lost.
 
-If several instants of a schedule have passed without a leader, only one backup is made. A backup waits while another
-schedule backs up the same volume, while the volume's node is away, or as the table of conflicts says.
+If several scheduled times passed while there was no leader, only one backup is made. A backup waits while another
+schedule is backing up the same volume, while the volume's node is unreachable, or while a conflicting operation is in
+progress.
 """
 
 from __future__ import annotations
@@ -23,19 +24,19 @@ from runtime.supervision.containment import contained
 RETRY_FIRST_S = 60.0
 RETRY_MOST_S = 3600.0
 REPORT_S = 60.0
-"""How long a node may take after a backup's timeout to report that the backup timed out."""
+"""Grace period after a backup's timeout, in which its node can report the timeout itself."""
 _NEVER = float("inf")
 
 
 def retry_at_s(schedule: BackupSchedule) -> float:
-    """When to repeat a failed backup, in Unix seconds; infinity if the last one did not fail."""
+    """Return when to retry a failed backup, in Unix seconds, or infinity if the last one did not fail."""
     if schedule.last is None or not schedule.failures:
         return _NEVER
     return schedule.last.ended_at_s + min(RETRY_MOST_S, RETRY_FIRST_S * 2.0 ** min(schedule.failures - 1, 10))
 
 
 def due_s(schedule: BackupSchedule) -> float:
-    """When the schedule next needs a command, in Unix seconds; infinity for never."""
+    """Return when the schedule next needs a command, in Unix seconds, or infinity for never."""
     if schedule.running is not None:
         return compute_deadline_s(schedule, schedule.running)
     if schedule.is_requested:
@@ -53,7 +54,7 @@ def compute_deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
 
 
 class BackupWatch:
-    """Remembers when each schedule is due, so that a round costs little while none is. For one term."""
+    """Plans scheduled backups for one leadership term, caching due times so that idle rounds are cheap."""
 
     def __init__(self) -> None:
         self._due: dict[str, tuple[BackupSchedule, float]] = {}
@@ -61,11 +62,11 @@ class BackupWatch:
 
     @property
     def due_at_s(self) -> float:
-        """When the next schedule becomes due. Those that are due already and wait are looked at after each change."""
+        """When the next schedule becomes due. Overdue schedules are excluded: they are rechecked after each change."""
         return min((at_s for _, at_s in self._due.values() if at_s > self._looked_s), default=_NEVER)
 
     def plan(self, state: State, wall_s: float) -> list[BeginBackup | EndBackup]:
-        """`wall_s` is Unix time."""
+        """Return the commands that start due backups and end lost ones. `wall_s` is Unix time."""
         commands: list[BeginBackup | EndBackup] = []
         begun: set[str] = set()
         known, self._due = self._due, {}
@@ -90,7 +91,7 @@ class BackupWatch:
 
 
 def explain_loss(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> str:
-    """Return why no result of a backup or a verification will come; "" while one may."""
+    """Return why a backup or verification will never report a result, or "" if it still may."""
     node = state.nodes.get(run.node_id)
     if node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT):
         return f"node {run.node_id} was lost during the backup"
@@ -116,7 +117,7 @@ def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup
     reason = obstacle(state, schedule)
     if not reason:
         return BeginBackup(name=schedule.name, number=schedule.next_number, scheduled_at_s=instant_s)
-    # A node that is lost may return, but not one that was removed.
+    # Skip the backup if its node was removed. Wait if the node is only lost, because it may return.
     if state.volumes[spec.volume].node_id not in state.nodes and instant_s is not None:
         return BeginBackup(schedule.name, schedule.next_number, instant_s, reason)
     return None

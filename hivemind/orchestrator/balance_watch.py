@@ -1,4 +1,4 @@
-"""Decides when to search for a replica that should move: after changes, but at most every LOOK_S."""
+"""Decides when to search for replicas to rebalance: after changes, but at most once per `LOOK_S`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ LOOK_S = 1.0
 
 
 class BalanceWatch:
-    """`wall_s` is Unix time, as in the state. `now_s` is the loop's clock."""
+    """Tracks the changes that call for a rebalancing search.
+
+    In all methods, `wall_s` is Unix time, as in the state, and `now_s` is event loop time.
+    """
 
     def __init__(self) -> None:
         self._touched: set[str] = set()
@@ -28,11 +31,11 @@ class BalanceWatch:
         self._settles: tuple[object, object, list[float]] = (None, None, [])
 
     def touched(self, apps: Iterable[str]) -> None:
-        """Note that these apps, or tasks of theirs, were written."""
+        """Record that these apps, or their tasks, have changed."""
         self._touched.update(apps)
 
     def look(self, state: State, now_s: float, wall_s: float) -> frozenset[str] | None:
-        """The apps whose spread has to be checked; None if no search is due."""
+        """Return the apps whose distribution over the nodes must be checked, or None if no search is due."""
         if under_way(state):
             return frozenset()
         if now_s < self._next_look_s or not self._has_changes(state, wall_s):
@@ -50,7 +53,7 @@ class BalanceWatch:
         return self._looked_at
 
     def deadlines_s(self, state: State, now_s: float, wall_s: float) -> list[float]:
-        """When the next searches are due if nothing changes, on the loop's clock."""
+        """Return when the next searches are due if nothing changes, in event loop time."""
         if moves := under_way(state):
             return [now_s + max(LOOK_S, move.began_at_s + MOVE_TIMEOUT_S - wall_s) for move in moves]
         settled_s = [now_s + at_s - wall_s + 0.01 for at_s in self._settle_times_s(state) if at_s > wall_s]
@@ -65,7 +68,7 @@ class BalanceWatch:
         return any(a is not b for a, b in zip(_basis(state), self._basis, strict=True))
 
     def _settled(self, state: State, wall_s: float) -> bool:
-        """Whether a node has been ready for `rebalance_settle_s` since the last search."""
+        """Return whether a node has reached `rebalance_settle_s` of readiness since the last search."""
         return any(self._looked_wall_s < at_s <= wall_s for at_s in self._settle_times_s(state))
 
     def _settle_times_s(self, state: State) -> list[float]:

@@ -1,4 +1,4 @@
-"""Splits commands about many tasks, because applying one command must not block the loop for more than 20 ms."""
+"""Splits the orchestrator's large task commands, so that applying one blocks the event loop for under 20 ms."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 TASKS_PER_COMMAND = 200
-"""Applying takes 30 µs a task, 50 µs on a busy machine: 6 to 10 ms a command, on every node at the same time."""
+"""Applying takes 30 µs per task, or 50 µs on a busy machine: 6 to 10 ms per command, on all nodes at once."""
 
 
 def batched(items: list[T]) -> Iterator[list[T]]:

@@ -1,4 +1,4 @@
-"""The apps and jobs that changed, kept separately for each reader, so that no reader takes a change from another."""
+"""Tracks the names of changed apps and jobs separately for each of the orchestrator's reconcilers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 
 class ChangedNames:
-    """Each reader takes each change once, at its own time."""
+    """One set of unread changed names per reader, so that each reader sees each change once, at its own pace."""
 
     def __init__(self, readers: Iterable[str]) -> None:
         self._unread: dict[str, set[str]] = {reader: set() for reader in readers}
@@ -17,7 +17,7 @@ class ChangedNames:
             unread |= names
 
     def take(self, reader: str) -> frozenset[str]:
-        """The names that were added since `reader` took them last."""
+        """Return and clear the names that were added since `reader` last called this."""
         names = frozenset(self._unread[reader])
         self._unread[reader].clear()
         return names

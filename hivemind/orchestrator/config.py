@@ -1,4 +1,7 @@
-"""Periods and timeouts of the leader. Settings of the scheduler are replicated: `consensus.model.scheduling`."""
+"""The orchestrator's intervals and timeouts.
+
+The scheduler's settings are replicated instead: see `consensus.model.scheduling`.
+"""
 
 from __future__ import annotations
 
@@ -9,20 +12,20 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
     """The timings and limits of the orchestrator.
 
     Attributes:
-        lost_after_s: a node that gossip calls suspect or dead is lost when it has not answered on the peer channel
-            for this time either.
+        lost_after_s: how long a node that gossip considers suspect or dead may also be silent on the peer channel
+            before it is marked lost.
         restart_grace_s: how long tasks stay on a node that announced a restart, or that cannot start containers.
-        unheard_grace_s: when a new leader's gossip does not know a node, the node is doubted after this time. After a
+        unheard_grace_s: how long a new leader waits before suspecting a node that its gossip does not know. After a
             restart of the whole cluster, gossip needs a few probe periods to find all nodes.
         voter_grace_s: how long a lost voter keeps its vote. Long enough for a reboot of a virtual machine.
-        settle_s: after a mass loss, rescheduling resumes when no node has changed its status for this time. About two
-            suspicion timeouts, so that all nodes that went down together are known.
-        batch_window_s: the minimum time between two rounds. Reports of containers that start together arrive within
-            it, and users do not notice it.
-        cpu_read_s: the period of reading the CPU counters of apps that are scaled by CPU use. A reading takes their
-            nodes about 1 ms a replica, and a change shows after two readings.
-        deploy_watch_s: how long new replicas must keep running before their deployment is complete; 0 for no watch.
-        retry_pause_s: the pause after a proposal that failed or was refused.
+        settle_s: after a mass loss of nodes, rescheduling resumes once no node has changed its status for this long.
+            About two suspicion timeouts, so that all nodes that went down together are known.
+        batch_window_s: the minimum time between two planning rounds. Reports of containers that start together arrive
+            within it, and users do not notice it.
+        cpu_read_s: the poll interval for the CPU counters of autoscaled apps. A reading costs their nodes about 1 ms
+            per replica, and a change shows after two readings.
+        deploy_watch_s: how long new replicas must keep running before their deployment is complete; 0 disables this.
+        retry_pause_s: the delay after a proposal that failed or was refused.
     """
 
     lost_after_s: float = 2.0
@@ -38,7 +41,7 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
 
     @property
     def ping_timeout_s(self) -> float:
-        """The timeout of a ping. `lost_after_s` has time for two, so that one lost packet does not make a node lost."""
+        """The ping timeout. Two pings fit in `lost_after_s`, so that one lost packet does not mark a node lost."""
         return self.lost_after_s / 2
 
     @property
@@ -47,7 +50,7 @@ class OrchestratorConfig(Struct, frozen=True, kw_only=True):
         return self.lost_after_s / 4
 
     def validate(self) -> None:
-        """Raises ValueError with the name of the wrong setting."""
+        """Raise `ValueError`, naming the setting, if any setting is invalid."""
         for name in self.__struct_fields__:
             value = getattr(self, name)
             if isinstance(value, float) and value <= 0 and (name, value) != ("deploy_watch_s", 0):

@@ -1,4 +1,4 @@
-"""Reads the CPU counters of apps that are scaled by CPU use, from the nodes that run them."""
+"""Polls the nodes for the CPU counters of autoscaled apps' replicas."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ READ_TIMEOUT_S = 5.0
 
 
 class CpuReader:
-    """Reads periodically for one term, and calls `wake` after each reading."""
+    """Polls CPU counters during one leadership term, and calls `wake` after each poll."""
 
     def __init__(self, deps: Deps, autoscaling: Autoscaling, interval_s: float, wake: Callable[[], None]) -> None:
         self._deps = deps
@@ -24,11 +24,11 @@ class CpuReader:
         self._news = trio.Event()
 
     def look(self) -> None:
-        """Check whether an app is scaled by CPU use now."""
+        """Make an idle reader check again whether any app is autoscaled."""
         self._news.set()
 
     async def run(self) -> None:
-        """Run until cancelled. Reads nothing while no app is scaled by CPU use."""
+        """Poll until cancelled. Sleeps while no app is autoscaled."""
         fsm = self._deps.fsm
         while True:
             self._news = trio.Event()

@@ -1,4 +1,4 @@
-"""Computes how many cores replicas use, from readings of their CPU counters. No I/O."""
+"""Computes replicas' CPU usage in cores for the autoscaler, from readings of their CPU counters. No I/O."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from msgspec import Struct
 from runtime.engine.base import CpuTime
 
 WINDOW_S = 15.0
-"""The time over which the use is averaged, as in Kubernetes' metrics server."""
+"""The window over which usage is averaged, as in Kubernetes' metrics server."""
 FRESH_S = 15.0
-"""The age from which the last reading of a task is ignored."""
+"""Maximum age of a task's latest reading. Older readings are ignored."""
 SHORTEST_S = 0.5
 """The minimum time between two readings that are compared, because the counters advance in ticks."""
 
@@ -22,7 +22,10 @@ class _Reading(Struct, frozen=True):
 
 
 class CpuUse:
-    """`now_s` is the clock of the event loop. The times within readings are by the clocks of their nodes."""
+    """The recent CPU counter readings of each task.
+
+    `now_s` parameters are event loop time. The times inside the readings come from the clocks of their nodes.
+    """
 
     def __init__(self) -> None:
         self._readings: dict[str, list[_Reading]] = {}
@@ -40,9 +43,10 @@ class CpuUse:
                 del known[0]
 
     def cores(self, task_ids: Iterable[str], now_s: float) -> dict[str, float]:
-        """The recent use of each task in cores. Tasks without enough readings are left out.
+        """Return each task's recent usage in cores. Tasks without enough readings are omitted.
 
-        All tasks are averaged over the same time; otherwise work that moves from one to another would count twice.
+        All tasks are averaged over the same period. Otherwise work that moves from one task to another would count
+        twice.
         """
         known = {task_id: self._readings.get(task_id, []) for task_id in task_ids}
         known = {
@@ -60,7 +64,7 @@ class CpuUse:
 
 
 def _rate(readings: list[_Reading], since_s: float) -> float | None:
-    """The mean use in cores since `since_s`; None if the readings are too close to each other."""
+    """Return the mean usage in cores since `since_s`, or None if the readings are too close together."""
     first = next((reading.time for reading in readings if reading.heard_s >= since_s), None)
     last = readings[-1].time
     if first is None or last.at_s - first.at_s < SHORTEST_S:

@@ -1,4 +1,4 @@
-"""Start order of apps: the first replicas of an app get a node when the apps that it depends on are up."""
+"""Startup order of apps: an app's first replicas are placed only once the apps that it depends on are up."""
 
 from __future__ import annotations
 
@@ -8,6 +8,6 @@ from consensus.store.state import State
 
 
 def waiting(state: State) -> dict[tuple[str, int], AwaitsApps]:
-    """What the replicas without a node wait for, by app and revision. Other replicas may be placed."""
+    """Return the apps that unplaced replicas are waiting for, by (app, revision). Others may be placed."""
     revisions = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
     return {key: AwaitsApps(tuple(awaited)) for key in revisions if (awaited := list_awaited(state, *key))}

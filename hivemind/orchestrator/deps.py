@@ -1,4 +1,4 @@
-"""The dependencies of the orchestrator."""
+"""The dependencies that the daemon injects into the orchestrator."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from hivemind.orchestrator.raft_view import RaftView
 from runtime.engine.base import CpuTime
 
 Ping = Callable[[str], Awaitable[None]]
-"""Returns when the node with this id has answered over the peer channel; raises PeerError."""
+"""Pings the node with this id over the peer channel, and returns when it responds. Raises `PeerError`."""
 CpuTimes = Callable[[str, Sequence[str]], Awaitable[Mapping[str, CpuTime]]]
 """Reads the CPU counters of tasks on a node, by task id. Counters that cannot be read are left out."""
 
 LastLines = Callable[[Task, int], Awaitable[Sequence[str]]]
-"""Reads the given number of lines from the end of a task's log; none if it cannot be read."""
+"""Reads the given number of lines from the end of a task's log. Returns no lines if it cannot be read."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""What a deploy would do: applies its command to a draft of the state, and places the tasks as the leader would."""
+"""Dry runs of deploys: applies a command to a scratch copy of the state, and simulates the placement."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapsho
 
 
 class DryRun(Struct, frozen=True):
-    """The decision for each replica, in order of slots, and the ids of the tasks that would be preempted."""
+    """A dry run's placement of each replica, in slot order, and the ids of the tasks that it would preempt."""
 
     replicas: list[Explained]
     preempted: list[str]
@@ -38,11 +38,11 @@ def dry_run(
     reach: frozenset[str] | None = None,
     updates: bool = False,
 ) -> Refusal | DryRun:
-    """Place the replicas of a spec without changing the cluster.
+    """Simulate deploying a spec and placing its replicas, without changing the cluster.
 
     Args:
-        reach: the namespaces whose rows the answer may name; None: all.
-        updates: whether an app of the same name is updated. Then the result is where the replicas are in the end.
+        reach: the namespaces whose rows the result may name, or None for all.
+        updates: whether this updates an existing app of the same name. The result then shows the final placement.
     """
     draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("dry-run", 1))
     draft.reach = reach
@@ -73,7 +73,7 @@ def dry_run(
 
 
 def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
-    """Deploy a spec to the draft, and return the decision about each replica; none if the spec is refused."""
+    """Deploy a spec to the draft, and return each replica's placement, or an empty list if the spec is refused."""
     _make_way(draft, spec)
     if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
         return []
@@ -88,7 +88,7 @@ def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
 
 
 def _make_way(draft: Draft, spec: AppSpec) -> None:
-    """Takes away the app that has the name of `spec`, with all that it occupies. Its volumes keep their places."""
+    """Remove the app named like `spec` and its tasks from the draft. Its volumes stay on their nodes."""
     name = find_or_make_key(map_namespaces(draft.state, *WORKLOADS), spec.namespace, spec.name)
     if name in draft.state.apps:
         apply_command(draft, DeleteApp(name))
@@ -97,7 +97,7 @@ def _make_way(draft: Draft, spec: AppSpec) -> None:
 
 
 def explain_homeless(state: State, node_id: str) -> dict[str, str]:
-    """Return why replicas of the node would find no other place if it were lost, by app. Their data does not count."""
+    """Return, by app, why replicas could not be rescheduled if this node were lost. Their data is ignored."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
     moving = [task for task in state.list_node_tasks(node_id) if task.wanted and not task.run and not task.bound_to]

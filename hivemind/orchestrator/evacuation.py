@@ -1,4 +1,4 @@
-"""Moves replicas away from nodes that answer but have not been able to start containers for `restart_grace_s`."""
+"""Evacuates nodes that are reachable, but have been unable to start containers for `restart_grace_s`."""
 
 from __future__ import annotations
 
@@ -11,20 +11,24 @@ from hivemind.orchestrator.config import OrchestratorConfig
 
 
 def plan(state: State, config: OrchestratorConfig, wall_s: float) -> list[EvacuateNode]:
-    """`wall_s` is Unix time. If no node accepts new tasks, replicas stay where they are."""
+    """Return commands for the nodes whose evacuation is due, unless no node accepts new tasks.
+
+    `wall_s` is Unix time.
+    """
     if not any(node.schedulable for node in state.nodes.values()):
         return []
     return [EvacuateNode(node.id) for node in _due(state) if wall_s >= _at_s(node, config)]
 
 
 def due_at_s(state: State, config: OrchestratorConfig) -> float:
-    """When the next node has to be evacuated, in Unix seconds; infinity for never."""
+    """Return when the next node must be evacuated, in Unix seconds, or infinity for never."""
     return min((_at_s(node, config) for node in _due(state)), default=float("inf"))
 
 
 def _due(state: State) -> Iterator[Node]:
     for _, node in sorted(state.nodes.items()):
-        # An unreachable node could not confirm that a replica has stopped, and its replicas may serve well.
+        # Skip unreachable nodes: they could not confirm that a replica has stopped, and their replicas may be serving
+        # well.
         is_due = node.holds_tasks and node.obstacle is not None and not node.evacuated
         if is_due and node.condition(ConditionKind.UNREACHABLE) is None:
             yield node

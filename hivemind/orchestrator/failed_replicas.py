@@ -1,4 +1,7 @@
-"""Collects the last log lines of failing replicas, before a rollback removes them, and those of failing runs."""
+"""Collects the last log lines of failing replicas and job runs, for deployment records and alerts.
+
+For a deployment, this must happen before the rollback removes the replicas.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ _ALERT_LINES, _ALERT_LINE_LENGTH = 3, 200
 
 
 async def with_failed_replicas(command: AdvanceDeployment, state: State, last_lines: LastLines) -> AdvanceDeployment:
-    """Add the last lines of up to REPLICAS failing replicas to `command`, which makes a deployment fail."""
+    """Attach the last log lines of up to `REPLICAS` failing replicas to a command that fails a deployment."""
     deployment = state.deployments.get(command.deployment_id)
     app = None if deployment is None else state.apps.get(deployment.app)
     known = features.FIELDS_SINCE[AdvanceDeployment, "failed_replicas"] <= state.feature_level
@@ -48,7 +51,7 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
 
 
 async def read_last_lines(tasks: Iterable[Task], last_lines: LastLines) -> dict[str, list[str]]:
-    """Return the last log lines by task id, without those that their node does not send in time."""
+    """Return the last log lines by task id, omitting tasks whose node does not respond in time."""
     lines: dict[str, list[str]] = {}
 
     async def read(task: Task) -> None:
@@ -62,7 +65,7 @@ async def read_last_lines(tasks: Iterable[Task], last_lines: LastLines) -> dict[
 
 
 async def add_output_of_run(command: RaiseAlert, state: State, last_lines: LastLines) -> RaiseAlert:
-    """Add the last lines of the failed attempt to an alert about a job. Other alerts are returned as they are."""
+    """Append the failed attempt's last log lines to an alert about a job. Other alerts are returned unchanged."""
     alert = command.alert
     attempt = find_failed_attempt(state, alert)
     if attempt is None:

@@ -1,4 +1,4 @@
-"""Alerts about apps that fail, rollouts that failed, and nodes that are lost or report a condition.
+"""Raises and resolves alerts about failing apps, failed rollouts, and lost or degraded nodes.
 
 An alert is resolved when its cause is gone. All failing replicas of an app share one alert, whose message counts them
 and gives their reasons.
@@ -39,23 +39,26 @@ _OF_CONDITIONS = {
 _OF_NODES = (AlertKind.NODE_LOST, *_OF_CONDITIONS.values())
 
 STEADY_S = 10.0
-"""How long a restarted replica must serve before the alert about its app is resolved. Otherwise the alert about a crash
-loop would be resolved and raised again with each restart."""
+"""How long a restarted replica must serve before its app's alert is resolved.
+
+Otherwise a crash loop's alert would be resolved and raised again with each restart.
+"""
 REFRESH_S = 5.0
-"""How often the messages of raised alerts are updated. When replicas fail one after another, this saves log entries."""
+"""Interval at which active alerts' messages are updated. Saves log entries when replicas fail one by one."""
 RECHECK_S = 0.5
-"""The least time between two looks at the alerts of apps that have not changed, which time alone may resolve."""
+"""Minimum interval for rechecking the alerts of unchanged apps, which can resolve through time alone."""
 _LOOPS_FROM = 2
-"""The number of restarts from which the end of a replica counts as part of a crash loop."""
+"""The number of restarts from which a replica's exit counts as part of a crash loop."""
 _REASONS = 3
 
 
 def plan(
     state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = True, recheck: bool = True
 ) -> list[RaiseAlert | ResolveAlert]:
-    """Raise, update and resolve the alerts about `apps` and all nodes; with `recheck`, also about other apps.
+    """Return commands that raise, update and resolve the alerts about `apps` and about all nodes.
 
-    `wall_s` is Unix time. Without `refresh`, the messages of raised alerts stay as they are.
+    If `recheck` is true, also check all other apps that have an alert. If `refresh` is false, existing alerts keep
+    their messages. `wall_s` is Unix time.
     """
 
     def plan_app(name: str) -> Iterator[RaiseAlert | ResolveAlert]:
@@ -65,7 +68,7 @@ def plan(
             failing = _raised_problem(state, AlertKind.APP_FAILING, name)
         failed_rollout = None if app is None else _rollout_problem(state, app)
         yield from match_alert(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
-        # An app without a working replica has its alert already.
+        # An app without a working replica already has an alert, so skip the one about its site.
         is_down = failing is not None and failing.severity is Severity.CRITICAL
         site = None if app is None or is_down else _site_problem(state, app)
         yield from match_alert(state, AlertKind.SITE_FAILING, name, site, wall_s, refresh=refresh)
@@ -81,14 +84,14 @@ def plan(
     )
     commands = collect("app", sorted({*apps, *unalerted, *(apps_with_alerts(state) if recheck else ())}), plan_app)
     commands += match_alerts(state, _OF_NODES, dict(_node_problems(state)), wall_s, refresh=refresh)
-    # Each node resolves the alerts about its own parts, unless it is gone.
+    # Each node resolves the alerts about its own components. Do it here for nodes that are gone.
     for node_id, part in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)):
         if node_id not in state.nodes:
             commands.append(ResolveAlert(AlertKind.PART_FAILED.id_of(name_subject(node_id, part))))
     for alert in state.list_alerts(AlertKind.NODE_PROBLEM):
         if not is_member(state, split_subject(alert.topic[1])[0]):
             commands.append(ResolveAlert(alert.id))
-    # Likewise for its full volumes, which nobody measures while it is away.
+    # Likewise for full volumes, which nobody measures while their node is unreachable.
     for volume, node_id in list_full_volumes(state):
         if is_away(state, node_id):
             commands.append(ResolveAlert(AlertKind.VOLUME_FULL.id_of(live_id(volume, node_id))))
@@ -97,7 +100,7 @@ def plan(
 
 
 def apps_with_alerts(state: State) -> Iterator[str]:
-    """The names of apps with an alert; once for each of their alerts."""
+    """Yield the names of the apps that have an alert, once per alert."""
     for kind in _OF_APPS:
         yield from (state.alerts[key].topic[1] for key in state.get_members(lookups.ALERTS_BY_KIND, kind))
 
@@ -108,7 +111,10 @@ def _raised_problem(state: State, kind: AlertKind, subject: str) -> Problem | No
 
 
 def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
-    """By kind of alert and node id. Conditions of a lost node are left out, because its last report is outdated."""
+    """Yield the nodes' problems, keyed by (alert kind, node id).
+
+    A lost node's conditions are omitted, because its last report is outdated.
+    """
     for node in state.nodes.values():
         if node.status is NodeStatus.LOST:
             message = (
@@ -117,7 +123,7 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
             )
             yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
         if node.holds_tasks:
-            # A machine without memory limits has not failed: deploys warn those who set a limit.
+            # Missing support for memory limits is not a failure: deploys warn the users who set a limit.
             for condition in (each for each in node.conditions if each.kind in _OF_CONDITIONS):
                 is_critical = condition.kind.stops_work or condition.kind is ConditionKind.NO_ISOLATION
                 severity = Severity.CRITICAL if is_critical else Severity.WARNING
@@ -146,7 +152,10 @@ def _app_problem(state: State, app: App) -> Problem | None:
 
 
 def _site_problem(state: State, app: App) -> Problem | None:
-    """The first lasting trouble of the app's routes. A broken preview is a matter for the author of its request."""
+    """Return the first persistent error of the app's routes, or None.
+
+    For a pull request preview it is only a warning, because it concerns only the request's author.
+    """
     found = list(list_lasting_troubles(state, app.name))
     if not found:
         return None
@@ -163,7 +172,10 @@ def _site_problem(state: State, app: App) -> Problem | None:
 
 
 def _fails(task: Task) -> bool:
-    """Whether the replica is unhealthy, unready or in a crash loop, finds no node, could not start, or was given up."""
+    """Return whether a replica is unhealthy, unready, crash-looping, unschedulable, or has failed to start.
+
+    A replica that will not be restarted after a failure also counts.
+    """
     status = task.status
     if task.node_id is None and not status.final:
         # A replica that waits for another app has not failed. That app has its own alert.
@@ -190,7 +202,10 @@ def _is_steady(state: State, app: App, wall_s: float) -> bool:
 
 
 def _data_problem(state: State, app: str) -> Problem | None:
-    """The anonymous volumes that replicas had to leave, until a user deletes them or mounts them by name."""
+    """Return a problem if replicas had to leave anonymous volumes behind, or None.
+
+    It lasts until a user deletes those volumes or mounts them by name.
+    """
     row = state.app_volumes.get(app)
     if row is None or not row.left_behind:
         return None

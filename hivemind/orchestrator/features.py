@@ -1,4 +1,4 @@
-"""Raises the cluster's feature level when all nodes know a newer one."""
+"""Raises the cluster's feature level, enabling new features, once all nodes' versions support it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,9 @@ from consensus.store.state import State
 
 
 def plan(state: State) -> list[RaiseFeatureLevel]:
-    """Lost nodes count, too, because they may come back with the old version."""
+    """Return a command to raise the level if all nodes support a higher one.
+
+    Lost nodes count too, because they may come back with the old version.
+    """
     known = min((node.facts.feature_level for node in state.nodes.values()), default=0)
     return [RaiseFeatureLevel(known)] if state.cluster is not None and known > state.feature_level else []

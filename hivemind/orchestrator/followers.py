@@ -1,4 +1,7 @@
-"""Restarts apps after those that they follow (`consensus/followed_apps`)."""
+"""Restarts an app after a dependency restarts, if its `depends_on` entry has `restart` set.
+
+See `consensus/followed_apps`.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +14,13 @@ from runtime.supervision.containment import collect, contained
 
 
 class Followers:
-    """Remembers which apps follow others, so that nothing is searched when other apps change."""
+    """Caches the restart dependencies of apps, so that changes to unrelated apps need no search."""
 
     def __init__(self) -> None:
         self._followed: dict[str, frozenset[str]] = {}
 
     def plan(self, state: State, changed: Iterable[str]) -> list[RestartApp]:
-        """`changed` are the apps that were written since the last call."""
+        """Return the restarts that are due. `changed` holds the apps that were written since the last call."""
         changed = frozenset(changed)
         for name in changed:
             self._followed.pop(name, None)

@@ -1,7 +1,7 @@
-"""Chooses the nodes of global apps, which have one replica on each node that fits.
+"""Chooses the nodes of global apps, which run one replica on each eligible node, like a DaemonSet.
 
 A node in maintenance or with a NoSchedule taint keeps its replica, but gets no new one. A node loses its replica if it
-drains, has a NoExecute taint or no longer matches the node affinity, or if it is lost and no longer awaited. One
+is draining, has a NoExecute taint, no longer matches the node affinity, or is lost and no longer awaited. A replica
 that is initializing its data stays until it is ready.
 """
 
@@ -23,7 +23,7 @@ from hivemind.orchestrator import mass_loss
 
 
 def plan(state: State, names: Iterable[str]) -> list[PlaceGlobalApp]:
-    """For the global apps among `names`."""
+    """Return commands that update the nodes of the global apps among `names`."""
     commands, paused = [], mass_loss.pauses_rescheduling(state)
     for name in sorted(names):
         app = state.apps.get(name)
@@ -40,7 +40,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
     try:
         terms = parse_affinity(spec.node_affinity or "")
     except ValueError:
-        # A guess at the meaning of the text could place a replica where it must not run.
+        # Place nothing: guessing at an invalid affinity could put a replica where it must not run.
         return []
     current = frozenset(app.places.values())
     awaited = current if spec.keep_lost or paused else {task.node_id for task in state.list_app_tasks(app.name)}
@@ -49,7 +49,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         for node in state.nodes.values()
         if _may_stay(node, spec, terms)
         and node.belongs_to(state.find_node_tenant(spec.namespace))
-        # A new policy stops no replica. Its successor waits, and says why.
+        # A new network policy stops no running replica. Only its replacement waits, and reports why.
         and (may_run_on(state, app.name, spec, node) or (node.id in current and not state.is_isolated(spec.namespace)))
         and (not app.confined or is_open_to_roles(node, spec.namespace))
         and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, awaited))))
@@ -57,13 +57,13 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
     leaving = (
         task for task in state.list_app_tasks(app.name) if task.bound_to in current and task.bound_to not in fitting
     )
-    # A replica that a deploy or a restart has outdated is stopped on a user's request.
+    # Exclude replicas that a deploy or a restart has outdated, because a user asked for those to stop.
     staying = {task.bound_to for task in leaving if state.is_initializing(task) and not state.is_outdated(task)}
     return sorted(fitting | staying)
 
 
 def accepts(state: State, app: App, node: Node) -> bool:
-    """Whether `node`, a new one, will get a replica of the global `app`."""
+    """Return whether a new node would get a replica of the global `app`."""
     spec = _next_spec(state, app)
     try:
         terms = parse_affinity(spec.node_affinity or "")
@@ -78,7 +78,7 @@ def accepts(state: State, app: App, node: Node) -> bool:
 
 
 def _next_spec(state: State, app: App) -> AppSpec:
-    """The spec of the running deployment, if there is one: its replicas will replace the old ones."""
+    """Return the spec that new replicas will get: the running deployment's, or else the app's own."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK:
         return app.spec

@@ -1,6 +1,7 @@
-"""Leaves a stopped app its replicas until the stopped apps that depend on it have ended.
+"""Stops apps in reverse dependency order.
 
-The replicas stay wanted meanwhile, so their names and addresses still take new connections.
+A stopped app keeps its replicas until the stopped apps that depend on it have exited. The replicas stay desired
+meanwhile, so their names and addresses still accept new connections.
 """
 
 from __future__ import annotations
@@ -14,18 +15,18 @@ from runtime.supervision.containment import contained
 
 
 class HeldStops:
-    """Remembers the apps that one stage has put off. The ends follow from the State, so a new leader keeps them."""
+    """Tracks the apps whose stop is deferred. The deadlines derive from the state, so a new leader keeps them."""
 
     def __init__(self) -> None:
         self._until_s: dict[str, float] = {}
 
     @property
     def due_at_s(self) -> float:
-        """When the first wait runs out, in Unix seconds; infinity if no app waits."""
+        """When the first deferral times out, in Unix seconds, or infinity if no app is waiting."""
         return min(self._until_s.values(), default=math.inf)
 
     def release(self, state: State, changed: frozenset[str], wall_s: float) -> frozenset[str]:
-        """Return the apps among `changed` and those put off earlier that need not wait."""
+        """Return the apps, from `changed` and from earlier deferrals, that need not wait for dependents now."""
         names, self._until_s = changed.union(self._until_s), {}
         for name in names:
             if name in state.stopped_apps:

@@ -1,4 +1,4 @@
-"""The hooks of deployments: whether a deployment waits for one, and which output to forget."""
+"""Plans deployment hooks: decides whether a deployment must start or await one, and prunes old hook runs."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ from consensus.model.run import JobRunStatus
 from consensus.store.state import State
 
 KEPT = 5
-"""For how many finished deployments of an app the output of hooks is kept."""
+"""Number of finished deployments per app whose hook runs, and thus their logs, are kept."""
 
 Advance = tuple[Move, str]
-"""A move of a deployment, and its message."""
+"""A deployment's next transition, and its message."""
 
 
 def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -> Advance | None:
-    """The next move: `then` once the hook has succeeded or if there is none, another one if it has to start or has
-    failed, and None while it runs."""
+    """Return a deployment's next transition, given the state of the hook `name`.
+
+    That is `then` if the hook has succeeded or does not exist, another transition if it must start or has failed, and
+    None while it runs.
+    """
     hooks = deployment.strategy.hooks
     if hooks is None or hooks.named(name) is None or name in deployment.skipped_hooks:
         return then
@@ -35,7 +38,7 @@ def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -
 
 
 def forgotten(state: State) -> list[ForgetRuns]:
-    """Forget the hooks' runs of all but the newest KEPT deployments of each app."""
+    """Return a command that prunes the hook runs of all but each app's newest `KEPT` deployments."""
     by_app: dict[str, list[Deployment]] = {}
     stale: list[str] = []
     for owner in state.run_ids_by_owner:

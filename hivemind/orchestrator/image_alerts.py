@@ -1,6 +1,7 @@
-"""Alerts about running images in which an updated database has found vulnerabilities that policies do not allow.
+"""Raises alerts when a vulnerability database update reveals policy violations in running images.
 
-What was known when an image was deployed raises no alert: the deploy was refused or warned of it.
+Vulnerabilities that were known when an image was deployed raise no alert, because that deploy was refused or got a
+warning.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _KIND = AlertKind.VULNERABLE_IMAGE
 
 
 def plan(state: State, apps: Collection[str], wall_s: float) -> list[RaiseAlert | ResolveAlert]:
-    """Raise, update and resolve the alerts about `apps`, and about other apps that have one. `wall_s` is Unix time."""
+    """Return commands that update the alerts of `apps` and of all apps that have one. `wall_s` is Unix time."""
     commands: list[RaiseAlert | ResolveAlert] = []
     raised = {alert.topic[1] for alert in state.list_alerts(_KIND)}
     for name in sorted({*apps, *raised}):

@@ -1,4 +1,7 @@
-"""Looks up the tags of apps with `image_updates` while this node leads, and reports or rolls out new images."""
+"""Automatic image updates: the leader polls registries for the tags of apps with `image_updates`.
+
+A new image behind a tag is either reported in an alert or rolled out.
+"""
 
 from __future__ import annotations
 
@@ -37,16 +40,21 @@ log = structlog.get_logger()
 
 _LOOK_AGAIN_S = 2.0
 RETRY_S = 900.0
-"""After a problem, unless the app's interval is shorter. Asking sooner would prolong a registry's rate limit."""
+"""Retry interval after a failed check, unless the app's own interval is shorter.
+
+Retrying sooner would prolong a registry's rate limiting.
+"""
 _KINDS = (AlertKind.NEW_IMAGE, AlertKind.IMAGE_CHECK_FAILED)
 
 
 class ImageWatcher:
-    """Runs on every node, and acts only on the leader. It asks for one tag at a time, to spare the registries.
+    """The polling loop, which runs on every node but acts only on the leader.
+
+    It looks up one tag at a time, to limit the load on registries.
 
     Args:
-        proposer: submits to this node's Raft only.
-        scan: scans an image of a namespace for vulnerabilities. Raises GatewayError.
+        proposer: submits only to this node's own Raft log.
+        scan: scans an image of a namespace for vulnerabilities. Raises `GatewayError`.
     """
 
     def __init__(
@@ -94,7 +102,7 @@ class ImageWatcher:
         app, check = state.apps[name], state.image_checks[name]
         if is_due(app, check, self._wall_s()):
             found = await self._look_up(state, app)
-            # Before any of them is rolled out, so that a migration and its app get their new images together.
+            # Check related apps before any rollout, so that a migration and its app get their new images together.
             for other in _list_companions(state, app) if _is_news(found, check) else ():
                 await self._try(await self._look_up(self._fsm.state, other))
             await self._try(found)
@@ -118,18 +126,18 @@ class ImageWatcher:
                     raise ImageUnresolved("the leader's container engine knows no registry for it")
             except ImageUnresolved as error:
                 problems.append(f"the lookup of {image} failed: {error}")
-                # An outage must not make the cluster forget that an image has failed.
+                # Keep the known images: a registry outage must not make the cluster forget that an image has failed.
                 images += known
                 continue
             is_same_as = partial(is_identical, self._compare, state, app.spec, image, new=found.digest)
             if not await is_same_as(digest):
-                # Nor must a rebuild for another architecture.
+                # Nor must a rebuild that changes only another architecture's image.
                 failed = [new for new in known if new.tried and await is_same_as(new.found.digest)]
                 images += failed or [NewImage(image=image, replaces=digest, found=found)]
         return RecordImageCheck(app.name, tuple(images), "; ".join(problems))
 
     async def _scan_all(self, images: list[NewImage], namespace: str) -> None:
-        """Security policies decide by the results, or by their lack, when the rollout begins."""
+        """Scan new images if a security policy is enforced. The policy uses the results when the rollout starts."""
         if any(policy.enforce for policy in list_policies(self._fsm.state, namespace)):
             for new in images:
                 try:
@@ -139,7 +147,7 @@ class ImageWatcher:
 
 
 class ImageAgenda:
-    """Names the apps that may need work: after a change that concerns them, and when their time has come."""
+    """Tracks which apps need an image check or rollout, because of a relevant change or an expired timer."""
 
     def __init__(self) -> None:
         self._due = Agenda()
@@ -152,11 +160,11 @@ class ImageAgenda:
         return self._due.next_s
 
     def select_inputs(self) -> dict[str, object]:
-        """Return the tables whose change may give work to an empty agenda, as the last `take` saw them."""
+        """Return the tables to watch for new work while nothing is scheduled, as the last `take` saw them."""
         return {"image_checks": self._seen.image_checks, "alerts": self._seen.alerts}
 
     def take(self, state: State, wall_s: float) -> list[str]:
-        """Return the apps to look at, sorted. Each is returned again until `note` finds that it needs nothing."""
+        """Return the apps to process, sorted. Each is returned again until `note` finds that it needs nothing."""
         before, checks = self._seen, state.image_checks
         names = {*checks.diff(before.image_checks)}
         for key in state.alerts.diff(before.alerts):
@@ -168,7 +176,7 @@ class ImageAgenda:
         elif checks:
             changed = (*state.apps.diff(before.apps), *state.stopped_apps.diff(before.stopped_apps))
             names.update(filter(checks.__contains__, changed))
-        # Without checks this agenda may sleep for good, so it must keep no large table in memory.
+        # Without checks, the loop may sleep indefinitely, so it must not pin any large table in memory.
         self._seen = state if checks else State(image_checks=checks, alerts=state.alerts)
         self._seen_s = wall_s
         for name in names:
@@ -176,7 +184,7 @@ class ImageAgenda:
         return sorted(self._due.due(wall_s))
 
     def note(self, state: State, name: str, wall_s: float) -> None:
-        """Note when an app that was looked at needs work again."""
+        """Schedule the next check of an app that has just been processed."""
         app, check, due_s = state.apps.get(name), state.image_checks.get(name), math.inf
         if app is not None and check is not None:
             has_work = is_due(app, check, wall_s) or list_due_images(state, app)
@@ -189,7 +197,7 @@ def _is_news(found: RecordImageCheck, before: ImageCheck) -> bool:
 
 
 def _list_companions(state: State, app: App) -> list[App]:
-    """Return the other watched apps of the namespace that share a tag with `app`, or a direct dependency on it."""
+    """Return the namespace's other watched apps that share a tag or a direct dependency with `app`."""
     tags, needed = {image for image, _ in list_watched(state, app.spec)}, {each.app for each in app.spec.depends_on}
 
     def is_companion(other: App) -> bool:
@@ -211,7 +219,7 @@ def is_due(app: App, check: ImageCheck, wall_s: float) -> bool:
 
 
 def _find_pause_s(app: App, check: ImageCheck) -> float:
-    """Return the time between two looks at the app's tags; infinity while there are none."""
+    """Return the interval between checks of the app's tags, or infinity while checks are off."""
     updates = app.spec.image_updates
     if updates is None or app.rollout:
         return math.inf
@@ -219,7 +227,7 @@ def _find_pause_s(app: App, check: ImageCheck) -> float:
 
 
 def plan_alerts(state: State, name: str, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
-    """Return the commands that make the alerts of an app say what its check has found."""
+    """Return the commands that bring an app's alerts in line with its last image check."""
     problems = {
         kind: Problem(Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING, f"app/{name}", message)
         for kind, message in (_list_news(state, state.apps[name]) if name in state.image_checks else ())

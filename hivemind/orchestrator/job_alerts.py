@@ -1,6 +1,6 @@
-"""Alerts about scheduled jobs whose runs fail or cannot start.
+"""Raises alerts about scheduled jobs whose runs fail or cannot start.
 
-An alert ends with the next success, or with its job.
+An alert is resolved by the job's next success, or by its deletion.
 """
 
 from __future__ import annotations
@@ -21,16 +21,18 @@ from consensus.store.state import State
 _KIND = AlertKind.JOB_FAILED
 _RESOURCE = "job/"
 _FAILS_FROM = 2
-"""The number of failed attempts from which a run counts as failing. With the default retries, it ends only after ten
-minutes."""
+"""The number of failed attempts from which a run counts as failing.
+
+Waiting for the run to end would take ten minutes with the default retries.
+"""
 _PATIENCE_S = 1800.0
 """How long a due run may wait for the job's dependencies without an alert: longer than a slow migration."""
 
 
 def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
-    """Raise, update or resolve the alert about `job`. `wall_s` is Unix time.
+    """Yield the commands that raise, update or resolve the alert about `job`. `wall_s` is Unix time.
 
-    It must be planned with the same state as the forgetting of runs, and be proposed before it.
+    Plan this on the same state as the pruning of runs, and propose it before that.
     """
     if (hold := explain_hold(state, job)) and wall_s >= compute_overdue_s(job):
         headline = f"job {job.name} is overdue"
@@ -40,12 +42,12 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
         return
     run = _find_deciding_run(state, job)
     has_succeeded = run is not None and run.status is JobRunStatus.SUCCEEDED
-    # A job without any run may have taken the name of a deleted one.
+    # Resolve the alert if the job has never run: it may have taken the name of a deleted job.
     if job.spec.schedule is None or job.next_number == 1 or has_succeeded:
         yield from match_alert(state, _KIND, job.name, None, wall_s)
     elif run is not None:
         message = _describe(job, run)
-        # The raised message goes on with the last lines: see `failed_replicas`.
+        # `failed_replicas` appends the last log lines to this message when it is raised.
         problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
         yield from match_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
 
@@ -76,7 +78,7 @@ def find_failed_attempt(state: State, alert: Alert) -> Task | None:
 
 
 def _find_deciding_run(state: State, job: Job) -> Run | None:
-    """Return the newest run that has succeeded or fails; None if there is none, or a newer run is forgotten."""
+    """Return the newest run that has succeeded or is failing, or None if there is none or a newer one was pruned."""
     for expected, run in zip(range(job.next_number - 1, 0, -1), reversed(state.list_runs(job.name)), strict=False):
         if run.number != expected:
             return None

@@ -1,7 +1,8 @@
-"""Starts the runs of jobs by schedule, raises their alerts, and forgets the oldest finished runs.
+"""Starts the scheduled runs of jobs, raises their alerts, and prunes the oldest finished runs.
 
-If several instants of a schedule have passed without a leader, or while the job waited for its dependencies, only one
-run is started. Applying a command twice for the same instant starts one run, so two leaders may propose it.
+If several scheduled times passed while there was no leader, or while the job waited for its dependencies, only one run
+is started. Applying a command twice for the same scheduled time starts only one run, so two leaders may safely propose
+it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ Command = ScheduleRun | ReleaseJob | ForgetRuns | RaiseAlert | ResolveAlert
 
 
 def plan(state: State, names: Iterable[str], wall_s: float) -> list[Command]:
-    """For the jobs among `names`. `wall_s` is Unix time."""
+    """Return the commands that the jobs among `names` need now. `wall_s` is Unix time."""
     commands: list[Command] = []
     for name in sorted(names):
         job = state.jobs.get(name)
@@ -61,7 +62,7 @@ def _beyond_history(job: Job, runs: list[Run]) -> list[Run]:
 
 
 def wake_s(state: State, job: Job, wall_s: float) -> float:
-    """When the job needs another look if nothing changes, in Unix seconds; infinity for never."""
+    """Return when the job must next be planned if nothing changes, in Unix seconds, or infinity for never."""
     if not explain_hold(state, job):
         return due_s(job)
     alert_at_s = job_alerts.compute_overdue_s(job)
@@ -69,7 +70,7 @@ def wake_s(state: State, job: Job, wall_s: float) -> float:
 
 
 def due_s(job: Job) -> float:
-    """The next instant of the schedule in Unix seconds; infinity for none."""
+    """Return the job's next scheduled time in Unix seconds, or infinity if there is none."""
     if job.spec.schedule is None or job.spec.suspended:
         return float("inf")
     return next_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s)

@@ -1,8 +1,8 @@
-"""Runs something whenever this node is the leader.
+"""Runs a task only while this node is the Raft leader.
 
 A new leader first waits until its replica has applied everything that was committed before its term, so that it does
 not act on stale state. `read_barrier` gives the index to wait for: it returns once an entry of the new term is
-committed, and all older entries are below that one. When the node is deposed, the work is cancelled at once.
+committed, and all older entries precede that one. When the node loses leadership, the task is cancelled immediately.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How many replicas of an app may be replaced at once."""
+"""Computes the surge and unavailability limits for replacing an app's replicas."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from consensus.store.state import State
 
 
 class Limits(Struct, frozen=True):
-    """How far a rollout may deviate from the wanted number of replicas.
+    """How far a rollout may deviate from the desired number of replicas.
 
     Attributes:
-        surge: how many replicas more than wanted may run.
-        unavailable: how many replicas fewer than wanted may serve.
-        stop_first: whether an old replica stops before its successor starts.
-        give_way: whether an old replica stops if there is no room for its successor.
-        accept_failing: whether an old replica stops although its successor fails.
+        surge: how many replicas may run above the desired number.
+        unavailable: how many replicas below the desired number may be serving.
+        stop_first: whether an old replica stops before its replacement starts.
+        give_way: whether an old replica stops if there is no capacity for its replacement.
+        accept_failing: whether an old replica stops even though its replacement is failing.
     """
 
     surge: int = 1
@@ -31,10 +31,10 @@ class Limits(Struct, frozen=True):
 
 
 def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
-    """The limits of the deployment's strategy. Restarts and drains replace one replica at a time.
+    """Return the limits of the deployment's strategy. Restarts and drains replace one replica at a time.
 
-    Replicas that must not run twice (`keep_lost`) stop first, and so does a singleton that is restarted. In a drain,
-    a singleton stays until its successor serves, because there may be no node for one.
+    Replicas that must not run twice (`keep_lost`) stop first, and so does a singleton that is restarted. In a drain, a
+    singleton stays until its replacement is serving, because there may be no node for the replacement.
     """
     if deployment is None:
         stops_first = app.spec.keep_lost or _restarts_singleton(state, app)
@@ -67,5 +67,5 @@ def _restarts_singleton(state: State, app: App) -> bool:
 
 
 def _starts_first(strategy: Strategy) -> bool:
-    """Whether the user asked for it."""
+    """Return whether the user explicitly asked for new replicas to start before old ones stop."""
     return isinstance(strategy, RollingUpdate) and (strategy.order == "start-first" or bool(strategy.max_surge))

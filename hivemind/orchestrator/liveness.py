@@ -1,7 +1,7 @@
 """Decides which nodes are ready, restarting, lost or gone.
 
-A node is lost only if gossip and the leader's peer channel agree on it. A lost packet, or a firewall that closes the
-gossip port, must not move containers that run well.
+A node is marked lost only if both gossip and the leader's direct pings over the peer channel fail to reach it. A lost
+packet, or a firewall that closes the gossip port, must not move healthy containers.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from hivemind.orchestrator.observer import Evidence, is_back
 
 
 def plan(state: State, evidence: Mapping[str, Evidence], config: OrchestratorConfig) -> list[SetNodeStatus]:
-    """The statuses that have to change. JOINING nodes become ready only by their own StartNode."""
+    """Return the commands for the node statuses that must change.
+
+    A JOINING node becomes ready only through its own `StartNode` command.
+    """
     changes = []
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         observed = evidence.get(node.id)
@@ -33,7 +36,11 @@ def plan(state: State, evidence: Mapping[str, Evidence], config: OrchestratorCon
 
 
 def _find_restart_grace_s(state: State, node: Node, config: OrchestratorConfig) -> float:
-    """Return how long a daemon may take to come back. A writer whose lease has ended must not wait behind its fence."""
+    """Return how long a restarting daemon may take to come back before its node is marked lost.
+
+    This is capped by the leases of the replicated volumes that it writes: once a lease has expired, the node is fenced
+    and cannot write anyway.
+    """
     written = (group for group in state.volume_groups.values() if group.writer == node.id and group.fence == "armed")
     return min((config.restart_grace_s, *(group.lease_s for group in written)))
 

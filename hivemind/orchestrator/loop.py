@@ -1,4 +1,4 @@
-"""Runs a Term whenever this node is the leader."""
+"""The orchestrator's entry point: runs the reconciliation loop (`Term`) while this node is the Raft leader."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ log = structlog.get_logger()
 
 
 class Orchestrator:
-    """Runs on every node, and acts only on the leader."""
+    """The orchestrator service, which runs on every node but acts only on the leader."""
 
     def __init__(self, deps: Deps, config: OrchestratorConfig | None = None) -> None:
         self._deps = deps

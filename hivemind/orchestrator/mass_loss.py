@@ -1,7 +1,8 @@
-"""The alert about a mass loss. While it is raised, no task moves away from a lost node.
+"""Detects a mass loss of nodes, and raises the alert that pauses rescheduling.
 
-When more than a third of the nodes is lost at once, the cause is more likely a switch than the nodes. They will
-probably come back with their tasks, and the other nodes have no room for all of them.
+While that alert is active, no task is moved off a lost node. When more than a third of the nodes are lost at once, the
+cause is more likely a network switch than the nodes. They will probably come back with their tasks, and the remaining
+nodes lack the capacity for all of them.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from hivemind.orchestrator.members import MemberState
 from hivemind.orchestrator.observer import Evidence
 
 _LEAST_NODES = 2
-"""The loss of one node is not a mass loss, even if it is half of the cluster: its tasks move at once."""
+"""Losing one node is never a mass loss, even if it is half of the cluster: its tasks move immediately."""
 
 
 def pauses_rescheduling(state: State) -> bool:
@@ -30,7 +31,7 @@ def pauses_rescheduling(state: State) -> bool:
 def plan(
     state: State, evidence: Mapping[str, Evidence], config: OrchestratorConfig, wall_s: float
 ) -> list[RaiseAlert | ResolveAlert]:
-    """Raise or resolve the alert. `wall_s` is Unix time, as in the state."""
+    """Return the command that raises or resolves the alert, if needed. `wall_s` is Unix time, as in the state."""
     alert = find_mass_loss(state)
     nodes = state.nodes.values()
     staying = [node for node in nodes if node.status in (NodeStatus.READY, NodeStatus.RESTARTING)]
@@ -64,7 +65,7 @@ def plan(
 
 
 def _age_s(node: Node, wall_s: float) -> float:
-    """How long the node has had its status."""
+    """Return how long the node has had its current status."""
     return wall_s - node.status_since_s
 
 

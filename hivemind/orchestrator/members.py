@@ -1,4 +1,4 @@
-"""The interface to membership: which nodes are alive by gossip."""
+"""The orchestrator's interface to gossip membership, which reports which nodes are alive."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
 
 class MemberState(enum.Enum):
-    """SWIM's verdict."""
+    """A member's state according to the SWIM failure detector."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -23,7 +23,7 @@ class MemberState(enum.Enum):
 class MemberView(Struct, frozen=True):
     """One member, as this node's gossip knows it.
 
-    `boot_id` identifies the run of the member's daemon. `restarting` means that this run announced a restart.
+    `boot_id` identifies the member's current daemon process. `restarting` means that this process announced a restart.
     """
 
     node_id: str
@@ -36,11 +36,11 @@ class MemberSource(Protocol):
     """Membership, as this node sees it."""
 
     def views(self) -> Mapping[str, MemberView]:
-        """All known members by node id, with this node."""
+        """Return all known members by node id, including this node."""
         ...
 
     def node_metrics(self) -> NodeMetrics:
-        """The load and network coordinates of the nodes at this moment."""
+        """Return the nodes' current load and network coordinates."""
         ...
 
     async def changed(self) -> None:

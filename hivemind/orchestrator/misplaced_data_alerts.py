@@ -1,4 +1,7 @@
-"""Raises the alert that holds a database which writes outside its volumes (`consensus.queries.data_holds`)."""
+"""Raises an alert when a database writes its data outside its volumes, where a replacement would lose it.
+
+The alert also protects the database from being replaced (see `consensus.queries.data_holds`).
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,10 @@ _PAUSE_S = 1.0
 
 
 class MisplacedDataWatcher:
-    """Acts on the leader. During an upgrade it acts on every upgraded node, because the leader is upgraded last."""
+    """The loop that checks databases' data directories, normally only on the leader.
+
+    During an upgrade it runs on every upgraded node, because the leader is upgraded last.
+    """
 
     def __init__(
         self,
@@ -75,7 +81,7 @@ class MisplacedDataWatcher:
                 await self._fsm.wait_for_change(apps=seen, cluster=cluster)
 
     def _plan(self, state: State, key: str) -> list[RaiseAlert | ResolveAlert]:
-        """An alert stays as it is while the app cannot be checked."""
+        """Return the commands that update an app's alert. The alert is left alone if the app cannot be checked."""
         with contained(f"app {key}"):
             try:
                 return list(match_alert(state, KIND, key, self._inspect(state, key), self._wall_s()))

@@ -1,8 +1,8 @@
-"""Deploys apps again when a secret or config that they use gets a new version.
+"""Redeploys apps when a secret or config file that they use gets a new version.
 
-An app takes the newest versions of all its secrets and configs at once, in one deployment by its update strategy. It
-waits `SETTLE_S` for further ones, and for the end of another deployment. If only files of running containers change,
-the deployment replaces no replicas.
+An app takes the newest versions of all its secrets and configs at once, in one deployment that uses its update
+strategy. It first waits `SETTLE_S` for further changes, and for any other deployment to end. If only files in running
+containers change, the deployment replaces no replicas.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from consensus.store.state import State
 from runtime.supervision.containment import collect
 
 SETTLE_S = 2.0
-"""The pause after a new version. People change a user name and a password one after the other."""
+"""Debounce delay after a new version, since people change a user name and a password one after the other."""
 _INF = float("inf")
 
 
 class DataWatch:
-    """Looks only at the apps that have changed, or whose secrets and configs have.
+    """Plans these redeployments, examining only apps that changed or whose secrets and configs changed.
 
     Attributes:
         due_at_s: when the next deployment is due, in Unix seconds.
@@ -37,12 +37,12 @@ class DataWatch:
         self.due_at_s = _INF
         self._seen: dict[str, Map[str, Any]] = dict.fromkeys(FIELDS, EMPTY)
         self._waiting: set[str] = set()
-        """The apps that had news when they were looked at last."""
+        """The apps that had pending new versions when they were last checked."""
         self._held: set[str] = set()
-        """Those of them that wait for a migration, or for the server of an added database."""
+        """The waiting apps that are blocked by a migration, or by the server of an added database."""
 
     def plan(self, state: State, changed: Iterable[str], wall_s: float) -> list[CreateDeployment]:
-        """`changed` are the apps that were written since the last call."""
+        """Return the deployments that are due. `changed` holds the apps that were written since the last call."""
         names, seen = set(changed), self._seen
         self._seen = {table: getattr(state, table) for table in FIELDS}
         written = [(table, key) for table, rows in self._seen.items() for key in rows.diff(seen[table])]
@@ -52,7 +52,7 @@ class DataWatch:
             names.update(self._waiting, state.find(lookups.APPS_BY_DATA, *written))
         waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := _find_due(state, name)) else []))
         self._waiting = (self._waiting - names) | waiting.keys()
-        # A migration may be using the app, and keeps the values with which it has started.
+        # Wait for running migrations: one may be using the app, and it keeps the values that it started with.
         stacks = {name: state.apps[name].spec.labels.get(STACK_LABEL) for name in waiting}
         migrating = {stack for stack in set(stacks.values()) if stack and list_running_migrations(state, stack)}
         self._held = {name for name, stack in stacks.items() if stack in migrating}
@@ -67,6 +67,6 @@ class DataWatch:
 
 
 def _find_due(state: State, name: str) -> NewVersions | None:
-    """None if the app has all that it should have, or is being deployed."""
+    """Return the app's pending new versions, or None if it is up to date or is being deployed."""
     app = state.apps.get(name)
     return None if app is None or app.rollout else find_new_versions(state, app)

@@ -1,6 +1,6 @@
-"""What this leader has observed of each node: the evidence by which `liveness` decides about its status. No I/O.
+"""Collects the leader's observations of each node, from which `liveness` decides its status. No I/O.
 
-Durations start when this leader first looks, and are measured on its monotonic clock, because the wall clocks of
+Durations start when this leader first observes a node, and use its monotonic clock, because the wall clocks of
 different leaders differ.
 """
 
@@ -16,13 +16,13 @@ from hivemind.orchestrator.members import MemberState, MemberView
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
-    """The evidence about one node.
+    """The leader's observations of one node.
 
     Attributes:
-        view: the node's state in gossip; None if gossip does not know the node.
+        view: the node's state in gossip, or None if gossip does not know the node.
         in_status_s: how long the node has had its replicated status, as seen by this leader.
-        silent_s: how long the node has not answered on the peer channel; None if it is not being asked.
-        answers: whether the node answered the last ping.
+        silent_s: how long the node has not responded to pings on the peer channel, or None if it is not being pinged.
+        answers: whether the node responded to the last ping.
     """
 
     view: MemberView | None = None
@@ -32,7 +32,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
 
 
 class _Asked(Struct):
-    """Pings to one node since it was doubted. `status` is the node's status and `boot_id` at that time."""
+    """Ping results for one node since it came under suspicion. `status` is its status and `boot_id` then."""
 
     status: tuple[NodeStatus, str]
     heard_s: float
@@ -40,7 +40,7 @@ class _Asked(Struct):
 
 
 class Observer:
-    """Collects evidence for one term."""
+    """Collects observations of the nodes during one leadership term."""
 
     def __init__(self, self_id: str, config: OrchestratorConfig) -> None:
         self._self_id = self_id
@@ -50,7 +50,7 @@ class Observer:
         self._asked: dict[str, _Asked] = {}
 
     def look(self, nodes: Iterable[Node], views: Mapping[str, MemberView], now_s: float) -> frozenset[str]:
-        """Update the evidence. Returns the ids of the doubted nodes, which have to be asked over the peer channel."""
+        """Update the observations, and return the ids of the suspected nodes, which must be pinged."""
         self._views = views
         since_s: dict[str, tuple[NodeStatus, float]] = {}
         asked: dict[str, _Asked] = {}
@@ -59,7 +59,8 @@ class Observer:
             since_s[node.id] = before if before is not None and before[0] is node.status else (node.status, now_s)
             if node.id != self._self_id and self._doubted(node, now_s - since_s[node.id][1]):
                 status, known = (node.status, node.boot_id), self._asked.get(node.id)
-                # A daemon that has just come back must not be judged by its silence while it was away.
+                # Restart the count on a status change, so that a daemon that has just returned is not blamed for its
+                # silence while it was down.
                 asked[node.id] = known if known is not None and known.status == status else _Asked(status, now_s)
         self._since_s, self._asked = since_s, asked
         return frozenset(asked)
@@ -75,19 +76,19 @@ class Observer:
         return node.status is NodeStatus.LOST and is_back(node, view)
 
     def answered(self, node_id: str, now_s: float) -> None:
-        """Note that the node answered a ping."""
+        """Record that the node responded to a ping."""
         asked = self._asked.get(node_id)
         if asked is not None:
             asked.heard_s, asked.answered = now_s, True
 
     def unanswered(self, node_id: str) -> None:
-        """Note that a ping failed."""
+        """Record that a ping failed."""
         asked = self._asked.get(node_id)
         if asked is not None:
             asked.answered = False
 
     def evidence(self, now_s: float) -> dict[str, Evidence]:
-        """The evidence about all nodes of the last `look`, by node id."""
+        """Return the observations of all nodes from the last `look`, by node id."""
         return {node_id: self._evidence(node_id, since_s, now_s) for node_id, (_, since_s) in self._since_s.items()}
 
     def _evidence(self, node_id: str, since_s: float, now_s: float) -> Evidence:
@@ -102,7 +103,7 @@ class Observer:
         )
 
     def deadlines_s(self) -> list[float]:
-        """When a status may have to change although nothing happens."""
+        """Return the times at which a node's status may have to change even if nothing else happens."""
         config = self._config
         deadlines_s = [
             asked.heard_s + factor * config.lost_after_s for asked in self._asked.values() for factor in (0.5, 1)
@@ -120,8 +121,8 @@ class Observer:
 
 
 def is_back(node: Node, view: MemberView | None) -> bool:
-    """Whether the run of the daemon that the cluster knows is alive in gossip and does not restart.
+    """Return whether the daemon process that the cluster knows is alive in gossip and is not restarting.
 
-    A new run of the daemon reports itself, by StartNode.
+    A new daemon process announces itself instead, with `StartNode`.
     """
     return view is not None and view.state is MemberState.ALIVE and not view.restarting and view.boot_id == node.boot_id

@@ -1,4 +1,7 @@
-"""Raises an alert for each object that has stopped for lack of an owner with its rights, while this node leads."""
+"""Raises an alert for each automated object that has stopped because it has no owner with enough permissions.
+
+Pipelines, backup schedules and similar objects act with their owner's permissions. Only the leader runs this check.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +25,18 @@ from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 
 _RIGHTS = ("cluster", "users", "roles", "groups", "tenants", "api_keys", "provider_users", "login_providers")
-"""After a change of these, any object may have stopped."""
+"""The tables that define permissions. After a change to one of them, every object must be rechecked."""
 _PAUSE_S = 0.5
 _LONGEST_WAIT_S = 3600.0
-"""The wall clock may be set while the loop's own goes on."""
+"""Maximum sleep, because the wall clock may be changed relative to the event loop's clock."""
 Key = tuple[DelegateKind, str]
 
 
 class OwnerWatcher:
-    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+    """The alerting loop, which runs on every node but acts only on the leader.
+
+    `proposer` must submit only to this node's own Raft log.
+    """
 
     def __init__(self, fsm: StateMachine, proposer: Proposer, raft: RaftView, *, wall_s: Callable[[], float]) -> None:
         self._fsm = fsm
@@ -54,9 +60,9 @@ class OwnerWatcher:
                 rows = map(state.ownerships.get, state.ownerships.diff(inputs["ownerships"]))
                 keys = stopped | {(row.kind, row.key) for row in rows if row is not None}
             stopped, is_settled = await self._match(state, keys)
-            # Only these tables, because this may sleep for long, and must keep no large one in memory.
+            # Keep only these tables, because the loop may sleep for long, and must not pin a large table in memory.
             inputs = {name: getattr(state, name) for name in (*_RIGHTS, "ownerships")}
-            # An edit may let a stopped object go on.
+            # An edit may allow a stopped object to resume.
             inputs |= {table: getattr(state, table) for table in OWNED_TABLES.values() if stopped}
             del state, keys
             await trio.sleep(_PAUSE_S)
@@ -65,9 +71,9 @@ class OwnerWatcher:
                 await self._fsm.wait_for_change(**inputs)
 
     async def _match(self, state: State, keys: Iterable[Key]) -> tuple[set[Key], bool]:
-        """Make the alerts say which objects have stopped. Return these, and whether the alerts said so already.
+        """Sync the alerts with the stopped objects. Return those objects, and whether the alerts already matched.
 
-        `keys` has all that may have stopped.
+        `keys` must include every object that may have stopped.
         """
         now_s, stopped, problems = self._wall_s(), set[Key](), {}
         for kind, key in keys:

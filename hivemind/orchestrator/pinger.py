@@ -1,4 +1,7 @@
-"""Pings doubted nodes over the peer channel. Nodes that are alive in gossip are not pinged, so they cost nothing."""
+"""Pings suspected nodes over the peer channel, so that the leader can confirm that they are lost.
+
+Ready nodes that are alive in gossip are not pinged, so they cost nothing.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +18,10 @@ from runtime.supervision.workers import Work
 
 
 class Pinger:
-    """Pings each doubted node periodically.
+    """Pings each suspected node periodically.
 
     Args:
-        on_news: called when a node begins to answer, because that may change its status.
+        on_news: called when a node starts responding, because that may change its status.
     """
 
     def __init__(self, ping: Ping, observer: Observer, config: OrchestratorConfig, on_news: Callable[[], None]) -> None:
@@ -28,7 +31,7 @@ class Pinger:
         self._on_news = on_news
 
     def plan(self, node_ids: frozenset[str]) -> dict[str, tuple[str, Work]]:
-        """Return the work that pings these nodes, for `Workers`."""
+        """Return one ping loop per node, for `Workers` to run."""
         return {node_id: (f"pings of node {node_id}", partial(self._ask, node_id)) for node_id in sorted(node_ids)}
 
     async def _ask(self, node_id: str) -> None:

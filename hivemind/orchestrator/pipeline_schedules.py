@@ -1,6 +1,6 @@
-"""Begins the runs of pipelines with a schedule.
+"""Starts the runs of CI/CD pipelines that have a cron schedule.
 
-If several instants of a schedule have passed without a leader, only one run begins.
+If several scheduled times passed while there was no leader, only one run starts.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from runtime.supervision.containment import Units, contained
 
 _NEVER = float("inf")
 _RECENT_S = 60.0
-"""A more recent run may be a late one for the previous instant."""
+"""Runs younger than this do not count as having run for a due time: they may be late runs of the previous one."""
 
 
 class PipelineSchedules:
-    """Remembers when each pipeline is due, so that a round costs nothing while none is. For one term."""
+    """Plans scheduled runs for one leadership term, caching due times so that idle rounds cost nothing."""
 
     def __init__(self) -> None:
         self._pipelines: Map[str, Pipeline] = Map()
@@ -28,11 +28,11 @@ class PipelineSchedules:
 
     @property
     def due_at_s(self) -> float:
-        """When the next run begins, in Unix seconds."""
+        """When the next run is due, in Unix seconds."""
         return min((at_s for _, at_s in self._due.values()), default=_NEVER)
 
     def plan(self, state: State, wall_s: float) -> list[SchedulePipeline]:
-        """`wall_s` is Unix time."""
+        """Return the commands that start the runs that are due. `wall_s` is Unix time."""
         if state.pipelines is not self._pipelines:
             self._look_at(state.pipelines)
         commands = []
@@ -61,6 +61,6 @@ class PipelineSchedules:
 
 
 def _has_run(state: State, name: str, due_s: float, wall_s: float) -> bool:
-    """Return whether the run of `due_s` began before a clock that was behind had the schedule rewound."""
+    """Return whether the run for `due_s` already started, before a slow clock caused the schedule's rewind."""
     runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, name))
     return any(run.reason == "schedule" and due_s <= run.created_at_s < wall_s - _RECENT_S for run in runs)

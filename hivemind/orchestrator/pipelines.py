@@ -1,7 +1,7 @@
-"""Gives the runs of pipelines to nodes, and ends those whose app has been deployed, or cannot be.
+"""Assigns CI/CD pipeline runs to nodes, and ends a run once its app's deployment has succeeded or failed.
 
-A pipeline has one run at a time, so that its deployments follow each other. If the node of a run is lost, another node
-begins the run again, with the same commit.
+A pipeline has one run at a time, so that its deployments happen in order. If a run's node is lost, another node
+restarts the run with the same commit.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ from runtime.builds.places import choose_builders
 from runtime.supervision.containment import contained
 
 RUNS_PER_NODE = 2
-"""Builds take what a node has, and apps run there, too."""
+"""Maximum concurrent runs per node. Builds use all resources that they can get, and apps run there too."""
 MOST_ATTEMPTS = 3
 WAIT_S = 600.0
-"""How long a run waits for a node that could execute it, since the last one was lost."""
+"""How long a run waits for a capable node after the last one was lost."""
 _NEVER = float("inf")
 
 _Decision = AssignPipelineRun | EndPipelineRun
 
 
 def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decision], float]:
-    """The decisions, and when to look again although nothing changes. Both are in Unix seconds.
+    """Return the commands for pipeline runs, and when to plan again if nothing changes.
 
-    `watch_s` is how long the replicas of a new app must keep running.
+    Times are Unix seconds. `watch_s` is how long the replicas of a new app must keep running.
     """
     commands: list[_Decision] = []
     due_s = _NEVER
@@ -69,7 +69,7 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
                     turns.take(run)
                     commands.append(AssignPipelineRun(run_id=run.id, node_id=node_id))
                 elif reason := obstacle(state, run.namespace):
-                    # The node of a run that has begun may come back.
+                    # A run that has started waits until its timeout, because its node may come back.
                     until_s = _late_at_s(state, run) if run.attempt else _hopeless_at_s(state, run)
                     due_s = min(due_s, until_s)
                     if wall_s >= until_s:
@@ -78,7 +78,7 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
 
 
 def _current(state: State) -> Iterator[PipelineRun]:
-    """The oldest run of each pipeline that has not ended."""
+    """Yield the oldest unfinished run of each pipeline."""
     first: dict[str, PipelineRun] = {}
     for run in state.pipeline_runs.values():
         if not run.status.ended and (run.pipeline not in first or run.number < first[run.pipeline].number):
@@ -87,7 +87,7 @@ def _current(state: State) -> Iterator[PipelineRun]:
 
 
 def _late(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun | None, float]:
-    """The end of a run that takes longer than its pipeline allows, and else when it will."""
+    """Return (command, next check time) for a run's timeout. The command is None until the run has timed out."""
     late_at_s = _late_at_s(state, run)
     if wall_s < late_at_s:
         return None, late_at_s
@@ -104,7 +104,7 @@ def _late_at_s(state: State, run: PipelineRun) -> float:
 
 
 def _hopeless_at_s(state: State, run: PipelineRun) -> float:
-    """When a run fails that no node can execute. Maintenance and drains have an end, so it is waited for."""
+    """Return when to fail a run that no node can execute. It waits indefinitely for maintenance and drains."""
     docker = docker_nodes(state, run.namespace)
     if any(node.status is NodeStatus.READY and node.obstacle is None for node in docker):
         return _NEVER
@@ -123,9 +123,10 @@ def _is_preview(state: State, run: PipelineRun) -> bool:
 
 
 def _place(state: State, run: PipelineRun, busy: Counter[str], previewing: set[str]) -> str:
-    """The node with the pipeline's cache, or else that with the fewest runs; "" if none has time.
+    """Choose the node with the pipeline's cache, or else the one with the fewest runs. Return "" if all are busy.
 
-    `previewing` are the nodes with the run of a preview. They get no second one, so that production need not wait.
+    `previewing` holds the nodes that are running a pull request preview. They get no second one, so that production
+    runs need not wait.
     """
     closed = previewing if _is_preview(state, run) else set()
     builders = choose_builders(docker_nodes(state, run.namespace))
@@ -137,7 +138,10 @@ def _place(state: State, run: PipelineRun, busy: Counter[str], previewing: set[s
 
 
 def _deployed(state: State, run: PipelineRun, wall_s: float, watch_s: float) -> tuple[EndPipelineRun | None, float]:
-    """The end of a run whose app is deployed or has failed, and else when it will have failed."""
+    """Return (command, next check time) for a run in its deploy step.
+
+    The command ends the run, and is None until the deployment has succeeded or failed.
+    """
     pipeline = state.pipelines[run.pipeline]
     if run.deployed is not None and run.deployed.deployment_id:
         deployment = state.deployments.get(run.deployed.deployment_id)

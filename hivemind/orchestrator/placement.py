@@ -1,12 +1,12 @@
-"""Gives each task without a node a node, or the reason why it has none.
+"""Assigns a node to each unplaced task, or records the reason why it has none.
 
-The reasons, in the order of the checks:
+The reasons, in the order in which they are checked:
 
 1. Its app waits for other apps (`dependencies`), or its volumes are being moved.
-2. Another task must stop writing to a volume first (`consensus.queries.writers`), or give up a port or device.
+2. Another task must first stop writing to a volume (`consensus.queries.writers`), or release a port or device.
 3. Its data is on a node that is down or drained (`consensus.queries.stranded`).
-4. No node fits. Each filter in `scheduler.filters` rejects nodes, and words its reason.
-5. No node fits yet: less important tasks are being stopped to make room (`scheduler.preempt`).
+4. No node fits. Each filter in `scheduler.filters` rejects nodes, and explains why.
+5. No node fits yet: lower-priority tasks are being preempted to free capacity (`scheduler.preempt`).
 """
 
 from __future__ import annotations
@@ -46,11 +46,11 @@ from hivemind.orchestrator.scheduler.preempt import MadeRoom, make_room
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
 
 Request = tuple[Task, PendingTask]
-"""A task without a node, and what the scheduler needs to know about it."""
+"""An unplaced task, and the scheduler's description of its requirements."""
 
 
 def basis(state: State) -> tuple[Any, ...]:
-    """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
+    """Return the tables that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
     operations = state.restores, state.stack_deploys, state.databases, state.operations
@@ -59,7 +59,7 @@ def basis(state: State) -> tuple[Any, ...]:
 
 
 def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:
-    """Place the tasks without a node, and stop less important tasks that have to make room for them.
+    """Return commands that place the unplaced tasks, and preempt lower-priority tasks where needed.
 
     Tasks that still get no node are included only if their message changes.
     """
@@ -100,14 +100,14 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
 def _place_or_make_room(
     state: State, snapshot: Snapshot, pending: list[Request], cache: ReservedCache
 ) -> tuple[list[Placement], list[MadeRoom]]:
-    """The new decisions about `pending`, and the preemptions for tasks that find no node."""
+    """Return the changed placement decisions for `pending`, and the preemptions for tasks that fit nowhere."""
     waiting = [(task, wish) for task, wish in pending if awaits_room(task)]
     if waiting:
         room_on = {room.task.id: room.node_id for room in make_room(state, waiting, snapshot.settings, cache)}
         pending = [(task, replace(wish, room_on=room_on.get(task.id))) for task, wish in pending]
     decided = _one_writer_each(state, pending, place(snapshot, [wish for _, wish in pending]))
     failed = [request for request, decision in decided if decision.node_id is None and decision.waits_for is None]
-    # Only when this plan places nothing: `make_room` does not see the room that new placements take.
+    # Preempt only if this plan places nothing, because `make_room` does not see the capacity that new placements use.
     settled = all(decision.node_id is None for _, decision in decided)
     made = make_room(state, failed, snapshot.settings, cache) if settled else []
     awaited_rooms = {room.task.id: _waiting(room.task, AwaitsRoom(room.node_id)) for room in made}
@@ -126,7 +126,7 @@ def _place_or_make_room(
 
 
 def _name_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
-    """If the node with the task's data is the cause, say that in place of what all the other nodes lack."""
+    """If the task is unplaced because its data's node is unavailable, report that instead of the other nodes."""
     if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
         return decision
     return replace(decision, message=describe_stranded(state, task) or decision.message)
@@ -137,7 +137,7 @@ def _waiting(task: Task, wait: Wait) -> Placement:
 
 
 def _is_news(state: State, decision: Placement) -> bool:
-    """Whether the message of a task that gets no node changes."""
+    """Return whether a decision changes the message of a task that stays unplaced."""
     return decision.message != state.tasks[decision.task_id].placement_message
 
 
@@ -150,7 +150,7 @@ def _place_tasks(state: State, decisions: list[Placement]) -> list[PlaceTasks]:
 def _one_writer_each(
     state: State, pending: Iterable[Request], decisions: Iterable[Placement]
 ) -> list[tuple[Request, Placement]]:
-    """Of the new tasks that must not write to a volume together, the first gets its node, and the others wait."""
+    """Among new tasks that must not write to the same volume, place only the first, and make the others wait."""
     allowed: list[tuple[Request, Placement]] = []
     writers: dict[tuple[str, str], list[Task]] = {}
     for (task, wish), decision in zip(pending, decisions, strict=True):
@@ -169,11 +169,11 @@ def _one_writer_each(
 def _follow_writers(
     state: State, snapshot: Snapshot, pending: Sequence[Request], writers: Mapping[str, Task]
 ) -> list[Placement]:
-    """Decide about tasks that must not start before another task has stopped writing to a volume.
+    """Decide on tasks that must not start until another task has stopped writing to a volume.
 
-    `writers` are the other tasks, by the id of the one that waits. A task that belongs on the node of its writer gets
-    that node now, and prepares its container there. Other tasks wait without a node. If no node fits a task even
-    without its writer, its message says so, and the writer is not stopped in vain.
+    `writers` maps each waiting task's id to that other task. A task that belongs on its writer's node is assigned there
+    now, so that it can prepare its container. Other tasks wait without a node. If a task would fit nowhere even without
+    its writer, its message says so, and the writer is not stopped in vain.
     """
     reserved = dict(snapshot.reserved)
     for writer in {writer.id: writer for writer in writers.values()}.values():
@@ -184,7 +184,7 @@ def _follow_writers(
     news = []
     for (task, wish), decision in zip(pending, decisions, strict=True):
         writer, decision = writers[task.id], _name_stranded_data(state, task, wish, decision)
-        # Its container cannot be prepared before it is known which devices are free.
+        # A task that needs devices cannot prepare its container until it is known which devices are free.
         follows = decision.node_id == writer.node_id and follows_when_ready(state) and not wish.demand.devices
         if decision.node_id is not None and not follows:
             decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
@@ -194,7 +194,7 @@ def _follow_writers(
 
 
 def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
-    """The decision for a task that only lacks a port of its predecessor's node; None if it lacks more."""
+    """Return a wait decision if the task would fit once its predecessor releases a port, or else None."""
     for other in state.list_app_tasks(task.app):
         node_id, spec = other.node_id, state.resolve_spec(other)
         taken = spec.bound_ports & (wish.demand.bound_ports | wish.demand.host_ports)
@@ -213,7 +213,7 @@ def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask)
 
 
 def _await_device(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
-    """The decision for a task that only lacks what its predecessor holds, with a device among it; else None."""
+    """Return a wait decision if the task would fit once its predecessor releases its devices, or else None."""
     for other in state.list_app_tasks(task.app):
         node_id, spec = other.node_id or "", state.resolve_spec(other)
         if other.slot != task.slot or task.run or node_id not in snapshot.reserved or not spec.device_needs:
@@ -230,7 +230,7 @@ def _await_device(state: State, snapshot: Snapshot, task: Task, wish: PendingTas
 
 
 def _release_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) -> dict[str, frozenset[str]]:
-    """`Snapshot.held_devices` after the end of `tasks`."""
+    """Return `Snapshot.held_devices` as it will be after `tasks` have ended."""
     held = dict(snapshot.held_devices)
     for task in tasks:
         if task.node_id in held and (holding := state.nodes[task.node_id].holdings.get(task.id)):
@@ -239,5 +239,5 @@ def _release_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) ->
 
 
 def awaits_room(task: Task) -> bool:
-    """Whether less important tasks are being stopped to make room for this one."""
+    """Return whether lower-priority tasks are being preempted to free capacity for this task."""
     return isinstance(task.wait, AwaitsRoom)

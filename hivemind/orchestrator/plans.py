@@ -1,7 +1,8 @@
-"""Which reconciler has to look at which apps, jobs and nodes, so that a round costs what has changed, not the cluster.
+"""The stages of a reconciliation round, and which apps, jobs and nodes each stage must examine.
 
-A round runs the stages in order, each on the State that the commands of the earlier ones made. Every stage keeps its
-own record of what it has seen, and no stage changes another's: see `ChangedNames`.
+The goal is that a round's cost depends on what has changed, not on the size of the cluster. A round runs the stages in
+order, each on the state produced by the earlier stages' commands. Every stage keeps its own record of what it has seen,
+and no stage changes another's: see `ChangedNames`.
 """
 
 from __future__ import annotations
@@ -69,17 +70,17 @@ T = TypeVar("T")
 
 GLOBAL_APPS, JOBS, RUNS, ALERTS, REPLICAS, ROLLING = "global apps", "jobs", "runs", "alerts", "replicas", "rolling"
 NEW_VERSIONS, IMAGE_ALERTS, FOLLOWERS = "new versions", "image alerts", "followers"
-"""The stages that look only at apps and jobs that changed."""
+"""Names of the stages that examine only the apps and jobs that changed."""
 SIZE_OF_APP = 10
 
 _Plan = TypeVar("_Plan")
 
 
 class Job(Struct, frozen=True):
-    """A call of one reconciler.
+    """One pending call of a reconciler.
 
-    A large job runs in a worker thread while the round waits for it, so `make` only reads immutable values. `size` is
-    about how many nodes and tasks it looks at; an app counts as much as SIZE_OF_APP tasks.
+    A large call runs in a worker thread while the round waits for it, so `make` must read only immutable values. `size`
+    estimates how many nodes and tasks it examines; an app counts as `SIZE_OF_APP` tasks.
     """
 
     name: str
@@ -88,14 +89,16 @@ class Job(Struct, frozen=True):
 
 
 Stage = Callable[[State, float, float], Job | None]
-"""Takes the State, the loop's clock and Unix time. None if the stage has nothing to look at."""
+"""Takes the state, the event loop time and Unix time. Returns None if the stage has nothing to examine."""
 
 
 class Plans:
-    """The stages of one term. All start with the whole cluster, because the last leader may have left work undone.
+    """The reconciliation stages of one leadership term, with their caches.
+
+    All stages start by examining the whole cluster, because the previous leader may have left work undone.
 
     Attributes:
-        autoscaling: the measured CPU use of apps that are scaled by it.
+        autoscaling: the autoscaler, with the measured CPU usage of its apps.
     """
 
     def __init__(
@@ -139,22 +142,22 @@ class Plans:
         self.everything(state)
 
     def touched(self, apps: Set[str]) -> None:
-        """Note that these apps or jobs, or tasks of theirs, were written."""
+        """Record that these apps or jobs, or their tasks, have changed."""
         self._changed.add(apps)
         self._balance.touched(apps)
         self.autoscaling.touched(apps)
 
     def everything(self, state: State) -> None:
-        """Look at the whole cluster again, as after a proposal with unknown outcome."""
+        """Mark the whole cluster for re-examination, as after a proposal with an unknown outcome."""
         self._changed.add({*state.workloads, *state.task_ids_by_app})
         self._balance.touched(state.apps.keys())
         self.autoscaling.touched(state.apps.keys())
         self._placed_on = None
 
     def stages(self, *, is_calm: bool = False) -> list[Stage]:
-        """The stages of a round, in order: first nodes, then which replicas are wanted, then where they run.
+        """Return a round's stages in order: first nodes, then which replicas are desired, then where they run.
 
-        `is_calm` leaves out the stages that have no work while all nodes stay ready and without conditions.
+        `is_calm` omits the stages that have no work while all nodes stay ready and report no conditions.
         """
         return [
             *(() if is_calm else (self._liveness, self._features, self._mass_loss)),
@@ -183,7 +186,7 @@ class Plans:
 
     @property
     def due_at_s(self) -> float:
-        """When a stage has to run although nothing changes, in Unix seconds."""
+        """When a stage must next run even if nothing changes, in Unix seconds."""
         return min(
             self._agenda.next_s,
             self._backups_due.due_at_s,
@@ -200,7 +203,7 @@ class Plans:
         )
 
     def deadlines_s(self, state: State, now_s: float, wall_s: float) -> list[float]:
-        """The same for rebalancing and long waits, on the loop's clock."""
+        """Return when rebalancing and the check for long waits must next run, in event loop time."""
         return [*self._balance.deadlines_s(state, now_s, wall_s), *self._waiting.list_deadlines_s(now_s, wall_s)]
 
     # -- nodes
@@ -229,17 +232,17 @@ class Plans:
         node_metrics = self._node_metrics()
         return Job("unisolated", len(state.nodes) + len(state.tasks), lambda: unisolated.plan(state, node_metrics))
 
-    # -- which replicas and runs are wanted
+    # -- which replicas and runs are desired
 
     def _take_changed(self, stage: str, state: State) -> frozenset[str]:
-        """The apps and jobs that were written since `stage` last ran, or that changes of nodes may concern."""
+        """Return the apps and jobs that changed since `stage` last ran, or that node changes may affect."""
         if state.nodes is not self._nodes:
             self._changed.add(self._concerned_by_nodes(state))
             self._nodes = state.nodes
         return self._changed.take(stage)
 
     def _concerned_by_nodes(self, state: State) -> set[str]:
-        """Global apps, and the apps on nodes whose reasons to make tasks leave have changed."""
+        """Return the global apps, and the apps on nodes whose reasons for evicting tasks have changed."""
         names = set(state.get_members(lookups.APPS_BY_TRAIT, "global"))
         for node_id, node in state.nodes.items():
             before = self._nodes.get(node_id)
@@ -273,7 +276,7 @@ class Plans:
             return rollout.judge(kept, wall_s, self._config.deploy_watch_s)
 
         def make() -> Sequence[AnyCommand]:
-            # Only the next round reads the time, so a thread may set it.
+            # Only the next round reads this due time, so a worker thread may set it.
             commands, self._rollouts_due_at_s = leave_out_failing("app", state.changing_apps, judge)
             return commands
 
@@ -331,7 +334,7 @@ class Plans:
         refresh = now_s >= self._alerts_refreshed_s + failure_alerts.REFRESH_S
         if refresh:
             self._alerts_refreshed_s = now_s
-        # Otherwise each round would cost as much as there are failing apps.
+        # Rate-limit the recheck, or each round's cost would grow with the number of failing apps.
         recheck = refresh or now_s >= self._alerts_rechecked_s + failure_alerts.RECHECK_S
         if recheck:
             self._alerts_rechecked_s = now_s
@@ -394,26 +397,29 @@ class Plans:
 def _plan_expiries(
     plan: Callable[[State, float, Steps], tuple[_Plan, float]], state: State, wall_s: float
 ) -> tuple[_Plan, float]:
-    """Plan by the time that has certainly been reached, and look again soon while the clock is doubted."""
+    """Run an expiry planner with the time that has certainly been reached. Retry soon if the clock is untrusted."""
     expiry_s = clock.expiry_s(wall_s)
     commands, due_s = plan(state, expiry_s, clock.get_steps())
     return commands, due_s if expiry_s == wall_s else wall_s + clock.DOUBTED_PAUSE_S
 
 
 def _decided(name: str, commands: Sequence[AnyCommand]) -> Job | None:
-    """For cheap reconcilers with a memory of their own, which must not run in a thread."""
+    """Wrap commands that were already planned inline, or return None if there are none.
+
+    This is for cheap reconcilers with mutable state, which must not run in a thread.
+    """
     return Job(name, 0, lambda: commands) if commands else None
 
 
 def _plan_each(
     stage: str, size: int, kind: str, names: Collection[str], plan: Callable[[Sequence[str]], Sequence[AnyCommand]]
 ) -> Job | None:
-    """Return the job that plans for `names`, except those that make `plan` fail; None without names."""
+    """Return the call that plans for `names`, skipping any that make `plan` raise. None if there are no names."""
     return Job(stage, size, lambda: leave_out_failing(kind, names, plan)) if names else None
 
 
 def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
-    """Return `plan(state)`. The tasks of an app that makes it fail are hidden from it, and so stay without a node."""
+    """Return `plan(state)`, hiding the unplaced tasks of any app that makes it raise. Those stay unplaced."""
     unplaced = state.unplaced_task_ids
     apps = {state.tasks[task_id].app for task_id in unplaced}
 
@@ -428,7 +434,7 @@ def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
 
 
 def _keep(keys: Map[str, None], kept: Collection[str]) -> Map[str, None]:
-    """Return an index of the state with only some of its keys; the same object if these are all."""
+    """Return an index restricted to the keys in `kept`, or the same object if that is all of them."""
     return keys if len(kept) == len(keys) else Map(dict.fromkeys(kept))
 
 
@@ -442,7 +448,7 @@ _NO_REPULSION: _Repulsion = (False, False, [], (), {}, None, False)
 
 
 def _repulsion(node: Node) -> _Repulsion:
-    """Everything that may make tasks leave a node."""
+    """Return all of a node's properties that can evict tasks from it."""
     is_lost = node.status is NodeStatus.LOST
     return node.draining, node.evacuated, node.taints, node.taken_ports, node.host_paths, node.tenant, is_lost
 

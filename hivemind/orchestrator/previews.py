@@ -1,4 +1,4 @@
-"""Starts the previews that wait, ends those whose time is over, and has their namespaces emptied."""
+"""Advances pull request previews: starts waiting ones, ends expired ones, and empties their namespaces."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from runtime.supervision.containment import contained
 
 
 def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[AdvancePreview], float]:
-    """Return the decisions, and when to look again although nothing changes. Times are in Unix seconds."""
+    """Return the commands for previews, and when to plan again if nothing changes. Times are Unix seconds."""
     commands, due_s = [], NEVER
-    # The preview that has waited longest gets a free place.
+    # Oldest first, so that the preview that has waited longest gets a free slot.
     for preview in sorted(state.previews.values(), key=lambda row: (row.since_s, row.id)):
         with contained(f"preview {preview.id}"):
             delay_s = steps.delay_s(preview.since_s) if preview.status == "active" else 0.0

@@ -1,4 +1,4 @@
-"""The interface to Raft on this node."""
+"""The orchestrator's interface to the local Raft node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class RaftView(Protocol):
-    """All errors are `consensus.raft.errors.RaftError`."""
+    """The Raft operations that the orchestrator uses. All errors are `consensus.raft.errors.RaftError`."""
 
     @property
     def voters(self) -> tuple[str, ...]: ...
@@ -20,7 +20,7 @@ class RaftView(Protocol):
         ...
 
     async def read_barrier(self, *, timeout_s: float) -> int:
-        """Wait until an entry of this node's term is committed. All entries of earlier terms are below its index."""
+        """Wait until an entry of this node's term is committed. Return an index beyond all entries of earlier terms."""
         ...
 
     async def wait_applied(self, index: int) -> None: ...

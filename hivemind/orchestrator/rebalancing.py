@@ -1,8 +1,8 @@
 """Moves running replicas to better nodes, after nodes were added or load became unbalanced.
 
-Only one replica moves at a time in the whole cluster. Its replacement starts first, and the old one stops when the new
-one serves (`rolling`), so an app never has fewer serving replicas than before. If the replacement does not begin to
-serve within MOVE_TIMEOUT_S, the move is cancelled.
+Only one replica moves at a time in the whole cluster. Its replacement starts first, and the old replica stops once the
+new one is serving (`rolling`), so an app never has fewer serving replicas than before. If the replacement does not
+begin to serve within MOVE_TIMEOUT_S, the move is cancelled.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ MOVE_TIMEOUT_S = 120.0
 def plan(
     state: State, apps: Iterable[str], node_metrics: NodeMetrics, cache: ReservedCache, wall_s: float
 ) -> list[MoveTask | CancelMove]:
-    """Start the next move, or cancel one that takes too long. Only the spread of `apps` is checked."""
+    """Return a command that starts the next move, or cancels one that has timed out.
+
+    Only `apps` are checked for an uneven spread over the nodes.
+    """
     moves = under_way(state)
     if moves:
         late = [move.task_id for move in moves if wall_s - move.began_at_s >= MOVE_TIMEOUT_S]
@@ -39,5 +42,5 @@ def plan(
 
 
 def under_way(state: State) -> list[Move]:
-    """Moves whose replacement does not serve yet, or whose old replica is still stopping."""
+    """Return the moves whose replacement is not serving yet, or whose old replica is still stopping."""
     return [move for move in state.moves.values() if move.under_way]

@@ -1,7 +1,7 @@
-"""Raises an alert for each app and job with an unresolved secret reference, while this node leads.
+"""Raises an alert for each app and job whose spec has an unresolved secret reference.
 
-The API refuses such specs, but version 0.5.0 accepted them. They keep running, since only a person can change a
-password that an application has stored.
+Such a workload uses the reference's literal text in place of a secret. The API refuses these specs, but version 0.5.0
+accepted them. They keep running, because only a person can change a password that an application has stored.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ _RETRY_S = 30.0
 
 
 class ReferenceWatcher:
-    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+    """The alerting loop, which runs on every node but acts only on the leader.
+
+    `proposer` must submit only to this node's own Raft log.
+    """
 
     def __init__(
         self,
@@ -68,13 +71,14 @@ class ReferenceWatcher:
         while True:
             state = self._fsm.state
             changed = {key for table in _WORKLOADS for key in getattr(state, table).diff(seen[table])}
-            # These take turns, because a missing key may affect every app of the cluster.
+            # Retry only one unchecked workload per pass, because a missing key may affect every app in the cluster.
             retried = set(undecided[:1])
             changed |= retried | found.keys()
             found, failed = await self._inspect(state, changed)
             undecided = [*(key for key in undecided if key not in changed), *sorted(failed)]
             commands = list(_plan(state, found, set(undecided), self._wall_s()))
-            # A new version of a file repairs a job, and the advice depends on which secrets exist.
+            # While there are findings, watch these tables too: a new version of a file repairs a job, and the advice
+            # depends on which secrets exist.
             tables = (*_WORKLOADS, "secrets", "config_files") if found else _WORKLOADS
             seen = {table: getattr(state, table) for table in tables}
             del state, changed
@@ -85,7 +89,7 @@ class ReferenceWatcher:
                 await self._fsm.wait_for_change(**seen)
 
     async def _inspect(self, state: State, keys: set[str]) -> tuple[dict[str, list[Unresolved]], set[str]]:
-        """Return the references of the apps and jobs that have any, and those that could not be checked in full."""
+        """Return the unresolved references by app or job, and the workloads that could not be fully checked."""
         found: dict[str, list[Unresolved]] = {}
         undecided = set()
         for key in sorted(key for key in keys if key in state.apps or key in state.jobs):

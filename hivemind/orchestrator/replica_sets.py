@@ -1,4 +1,4 @@
-"""The replicas that an app should have now: the slots, and the revision of each.
+"""Computes an app's desired replicas: which slots (replica numbers) it should have, and each slot's revision.
 
 Without a deployment, an app has one set of its own revision. A deployment divides the slots among revisions, and a
 blue-green deployment has a second, complete set beside the first. The revisions of slots are not stored but computed
@@ -22,13 +22,13 @@ from consensus.store.state import State
 
 
 class ReplicaSet(Struct, frozen=True, kw_only=True):
-    """The replicas that an app should have of one revision.
+    """A set of replicas that an app should have.
 
     Attributes:
-        replicas: the wanted number.
-        slots: the existing tasks by slot, without `surplus` and those that are stopping.
-        revisions: the wanted revision of each slot, with empty slots.
-        surplus: the tasks of slots beyond the wanted number.
+        replicas: the desired number.
+        slots: the existing tasks by slot, excluding `surplus` and tasks that are stopping.
+        revisions: the desired revision of each slot, including empty slots.
+        surplus: the tasks of slots beyond the desired number.
     """
 
     replicas: int
@@ -38,7 +38,7 @@ class ReplicaSet(Struct, frozen=True, kw_only=True):
 
     @property
     def missing(self) -> dict[int, list[int]]:
-        """The empty slots by their wanted revision."""
+        """The empty slots, grouped by their desired revision."""
         missing: dict[int, list[int]] = {}
         for slot, revision in sorted(self.revisions.items()):
             if slot not in self.slots:
@@ -47,9 +47,9 @@ class ReplicaSet(Struct, frozen=True, kw_only=True):
 
 
 def sets_of(state: State, app: App) -> list[ReplicaSet]:
-    """The app's own set, and the standby set of a blue-green deployment.
+    """Return the app's main replica set, and the standby set of a blue-green deployment.
 
-    The apps of a suspended tenant, and those that a restore holds, have no replicas.
+    Apps of a suspended tenant, and apps that a restore keeps stopped, get no replicas.
     """
     tasks: Sequence[Task] = state.list_app_tasks(app.name)
     if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
@@ -120,7 +120,7 @@ def _serves(state: State, tasks: list[Task], revision: int) -> bool:
 
 
 def fits(state: State, task: Task, revision: int) -> bool:
-    """Whether `task` is up to date, with `revision` wanted for its slot."""
+    """Return whether `task` is up to date, given that its slot should run `revision`."""
     return task.revision == revision and not state.is_outdated(task)
 
 

@@ -1,4 +1,7 @@
-"""Creates missing replicas and removes surplus ones. Each slot has one replica, or two while one replaces the other."""
+"""Creates missing replicas and removes surplus ones.
+
+Each slot (replica number) has one replica, or two while one replaces the other.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ from hivemind.orchestrator.successors import explain_no_successors
 
 
 def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
-    """For each of `apps`, which may have been deleted."""
+    """Return the commands that bring each app to its desired replica count.
+
+    For a deleted app, remove its remaining tasks.
+    """
     commands: list[CreateTasks | RemoveTasks] = []
     for name in sorted(apps):
         app = state.apps.get(name)
@@ -42,28 +48,33 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
 
 
 def list_stopping_all(state: State) -> list[str]:
-    """List the apps whose deployment may stop their replicas once a node, and not the app, has changed."""
+    """List the apps whose rollout stops all replicas first.
+
+    A node change can unblock such a rollout, so they must be planned again.
+    """
     deployments = (state.find_deployment(state.apps[name]) for name in state.changing_apps)
     return [each.app for each in deployments if each is not None and each.is_stopping_all]
 
 
 def _left_behind(state: State, name: str) -> list[str]:
-    """Replicas of a deleted app: too many to be removed by the command that deleted it."""
+    """Return the remaining replicas of a deleted app, which were too many for the delete command to remove."""
     if name in state.apps or name in state.jobs or name in state.run_ids_by_owner:
         return []
     return [task.id for task in state.list_app_tasks(name) if task.wanted and not task.run]
 
 
 def _still_stopping(state: State, app: App) -> frozenset[int]:
-    """Slots whose old replica is still stopping and must be gone before the next one starts."""
+    """Return the slots whose old replica is still stopping, and must be gone before the next one starts."""
     if not app.spec.keep_lost and not limits_of(state, app, state.find_deployment(app)).stop_first:
         return frozenset()
     return frozenset(task.slot for task in state.list_app_tasks(app.name) if not task.wanted)
 
 
 def _duplicates(state: State, tasks: list[Task], revision: int) -> list[Task]:
-    """All tasks of a slot but the best up-to-date one and the best outdated one. Those on lost nodes are left to
-    `rescheduling`."""
+    """Return a slot's redundant tasks: all but the best up-to-date one and the best outdated one.
+
+    Tasks on lost nodes are left to `rescheduling`.
+    """
     duplicates, tasks = [], [task for task in tasks if not is_on_lost_node(state, task)]
     for fitting in (True, False):
         alike = [task for task in tasks if fits(state, task, revision) is fitting]

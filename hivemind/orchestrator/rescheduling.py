@@ -1,8 +1,8 @@
-"""Replaces the tasks of lost and removed nodes by new ones.
+"""Reschedules the tasks of lost and removed nodes.
 
-A lost node may only have a slow daemon, while its containers serve. So a running replica gets its successor at once,
-but stays until that has taken its place. If the node returns first, `replicas` removes the successor instead. A replica
-that can run nowhere else therefore waits for as long as its successor finds no node.
+A lost node may merely have a slow daemon, while its containers keep serving. So a running replica gets its replacement
+immediately, but is kept until the replacement has taken over. If the node returns first, `replicas` removes the
+replacement instead. A replica that can run nowhere else is therefore kept for as long as its replacement finds no node.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ from hivemind.orchestrator.batches import batched
 from runtime.supervision.containment import contained
 
 GRACE_S = 300.0
-"""The default `reschedule_after` of replicas whose data would stay behind, and of global ones. Kubernetes waits as long
-for a node (`default-unreachable-toleration-seconds`)."""
+"""The default `reschedule_after` for global replicas, and for replicas whose data would stay behind.
+
+Kubernetes waits equally long for a node (`default-unreachable-toleration-seconds`).
+"""
 
 
 class _Step(enum.Enum):
@@ -45,9 +47,9 @@ def awaits_nodes(state: State) -> bool:
 
 
 def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | RemoveTasks]:
-    """Replace the tasks that do not wait for their node. `wall_s` is Unix time.
+    """Return commands that replace the tasks that should no longer wait for their node. `wall_s` is Unix time.
 
-    After a mass loss all tasks wait: the other nodes would have no room for them, and the lost ones may come back.
+    After a mass loss of nodes all tasks wait: the other nodes would lack the capacity, and the lost ones may come back.
     """
     if mass_loss.pauses_rescheduling(state):
         return []
@@ -77,14 +79,17 @@ def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | Re
 
 
 def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: float) -> _Step:
-    """Decide about a task whose node is gone. `successors` are the wanted tasks of its slot that are not lost."""
+    """Decide what to do with a task whose node is gone.
+
+    `successors` are the desired tasks of its slot that are not on lost nodes.
+    """
     if waits_for_node(state, task):
         return _Step.WAIT
     node, app = state.nodes.get(task.node_id or ""), state.apps.get(task.app)
     if node is None or node.status is not NodeStatus.LOST or not task.wanted or app is None:
         return _Step.RELEASE
     if any(group.fence == "armed" and group.failover is None for group in list_task_groups(state, task)):
-        # No successor can start before the lease has ended. If only the daemon was killed, it is back by then.
+        # No replacement can start before the volume's lease expires. If only the daemon was killed, it is back by then.
         return _Step.WAIT
     # The successor of a one-shot that has completed, or of a migration that has started, would do its work again.
     if task.has_completed or state.has_done_its_work(task) or migrations.must_stay(state, app, task):
@@ -119,7 +124,7 @@ def _may_stay_beside_successor(state: State, app: App, node: Node, task: Task) -
 
 
 def _is_tied(state: State, node: Node, task: Task) -> bool:
-    """Return whether a successor would wait for data on the node: that of a named volume, or of one with copies."""
+    """Return whether a replacement would wait for this node's data, in a named volume or a replicated one."""
     if any(group.mirrors for group in list_task_groups(state, task)):
         return True
     anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}

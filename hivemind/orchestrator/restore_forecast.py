@@ -1,4 +1,4 @@
-"""Predicts where a restored stack would start, so that a serving stack does not stop in vain."""
+"""Predicts whether and where a restored stack could start, before the serving stack is stopped for it."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from runtime.tasks.image_pulls import ImageRequest, list_requests
 
 
 class Forecast(Struct, frozen=True):
-    """Where a restore puts the data, and what follows.
+    """The predicted result of a restore: where its volumes go, and whether the stack could then start.
 
     Attributes:
-        obstacle: why the stack must keep serving for now; "" if it may stop.
-        pulls: the images that nodes must have before the stack stops, by node id. Empty if nothing serves.
+        obstacle: why the stack must keep serving for now, or "" if it may stop.
+        pulls: (node id, image) pairs that must be pulled before the stack stops. Empty if nothing is serving.
     """
 
     volumes: tuple[VolumeRestore, ...]
@@ -32,7 +32,10 @@ class Forecast(Struct, frozen=True):
 
 
 def forecast(state: State, row: Restore) -> Forecast:
-    """Keep the volumes on their nodes, unless the services can only start on others. Raises NoPlace."""
+    """Predict a restore, keeping the volumes on their nodes unless the services can only start elsewhere.
+
+    Raises `NoPlace`.
+    """
     volumes = row.volumes if all(each.node_id for each in row.volumes) else place_volumes(state, row)
     serves = is_serving(state, row)
     is_closed = any(explain_closed(state, each.node_id) for each in volumes)
@@ -49,7 +52,7 @@ def forecast(state: State, row: Restore) -> Forecast:
 
 
 def foresee_restore(state: State, row: Restore) -> tuple[str, Sequence[tuple[str, ImageRequest]]]:
-    """Implement `api.deps.Deps.foresee_restore`."""
+    """Return a restore's blocker and required image pulls. Implements `api.deps.Deps.foresee_restore`."""
     try:
         found = forecast(state, row)
     except NoPlace as error:
@@ -69,7 +72,7 @@ def _judge(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> Fo
 
 
 def _list_pulls(state: State, row: Restore, starts: Sequence[Start]) -> Iterator[tuple[str, ImageRequest]]:
-    """The cluster's own images are left out: the restore loads them from the recovery point."""
+    """Yield the image pulls needed, except the cluster's own images, which come from the recovery point."""
     saved = () if row.contents is None else row.contents.objects.images
     own = {repository(image.name.removesuffix(":")) for image in saved}
     for start in starts:

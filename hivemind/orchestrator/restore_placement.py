@@ -1,4 +1,4 @@
-"""Chooses the nodes for the volumes of a restore: where their data is now, or else where their apps would run."""
+"""Chooses the nodes for a stack restore's volumes: where their data is now, or else where their apps would run."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from hivemind.orchestrator.dry_run import place_replicas
 
 
 class NoPlace(Exception):
-    """`is_temporary`: whether waiting for the nodes may help."""
+    """No suitable node exists for a restored volume. `is_temporary` is true if waiting for nodes may help."""
 
     def __init__(self, message: str, *, is_temporary: bool = False) -> None:
         super().__init__(message)
@@ -47,8 +47,8 @@ class Start(Struct, frozen=True):
     """Where an app of the restored stack would start.
 
     Attributes:
-        homes: the nodes with its data.
-        problem: why a replica finds no node, or "".
+        homes: the nodes that have its data.
+        problem: why a replica would find no node, or "".
     """
 
     spec: AppSpec
@@ -58,9 +58,10 @@ class Start(Struct, frozen=True):
 
 
 def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[VolumeRestore, ...]:
-    """Return the volumes with their nodes. Those that are mounted together get the same one. Raises NoPlace.
+    """Return the restore's volumes with nodes assigned. Volumes that are mounted together get the same node.
 
-    `stays`: whether a volume stays on the node of its present data even if its apps could not start there.
+    If `stays` is true, a volume stays on the node of its current data even if its apps could not start there. Raises
+    `NoPlace`.
     """
     wanted = _read_wanted(state, row)
     specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
@@ -70,7 +71,8 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     nodes = {group: required or (preferred if stays else "") for group, (required, preferred) in homes.items()}
     if not all(nodes.values()):
         _schedule(_make_draft(state, row, wanted, nodes), wanted, specs, nodes, homes)
-    # A later deploy may mount a volume that nothing mounts now together with its former neighbours.
+    # Keep volumes from the same former node together, because a later deploy may mount a currently unused volume with
+    # the others.
     successors = {
         former: nodes[group]
         for group in reversed(nodes)
@@ -93,7 +95,7 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
 
 
 def rehearse_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[Start]:
-    """Place one replica of each app that the restore starts, or one for each slot with data."""
+    """Simulate starting the restored apps, placing one replica of each, or one for each slot with data."""
     wanted, spared = _read_wanted(state, row), list_spared(state, row)
     draft = _make_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
     starts = []
@@ -117,7 +119,7 @@ def rehearse_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...
 
 
 def _sort_by_needs(specs: Iterable[AppSpec]) -> list[AppSpec]:
-    """An app that runs anywhere must not choose the node for one that does not."""
+    """Sort constrained apps first, so that an app that runs anywhere does not choose their volumes' node."""
     return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
 
 
@@ -136,7 +138,7 @@ def _read_wanted(state: State, row: Restore) -> StackContents:
 
 
 def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, frozenset[str]]]:
-    """Yield the local volumes that each replica mounts. A stopped app has the slots of its volumes."""
+    """Yield each replica slot with the local volumes that it mounts. The slots are inferred from the volumes."""
     anonymous = wanted.anonymous_volumes.get(spec.name, {})
     own = (name for mount in spec.all_volumes if mount.per_replica for name in wanted.volumes if mount.may_mean(name))
     numbers = (*anonymous, *(name.rpartition("-")[2] for name in own))
@@ -148,7 +150,7 @@ def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, fro
 
 
 def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, str]:
-    """Return the node that existing data dictates, and the one that it suggests; "" for none."""
+    """Return (required node, preferred node) for a group of volumes, based on existing data. "" means none."""
     required, preferred = dict[str, str](), ""
     for name in sorted(group):
         new, volume = row.find_volume(name), find_volume(state, row.stack, name)
@@ -170,7 +172,10 @@ def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, 
 
 
 def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[frozenset[str], str]) -> Draft:
-    """Return the state after the swap, without the stack's replicas. `nodes` has "" for a volume without one yet."""
+    """Return a draft of the state after the restore's swap, without the stack's replicas.
+
+    `nodes` has "" for a volume group that has no node yet.
+    """
     draft, stack = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1)), wanted.namespace
     for task in list_held_tasks(state, replace(row, spared=list_spared(state, row))):
         draft.delete_task(task)
@@ -197,7 +202,7 @@ def _schedule(
     nodes: dict[frozenset[str], str],
     homes: dict[frozenset[str], tuple[str, str]],
 ) -> None:
-    """Fill in `nodes` by deploying one app after the other to the draft. Data leaves its home only if it has to."""
+    """Fill in `nodes` by simulating the apps' deploys one by one. Data leaves its current node only if it must."""
     for spec in _sort_by_needs(specs):
         slots = [names for _, names in _list_slots(wanted, spec) if names]
         own = [group for group in nodes if not nodes[group] and any(group & names for names in slots)]
@@ -224,7 +229,7 @@ def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None
 
 
 def _strip(spec: AppSpec, replicas: int) -> AppSpec:
-    """Return the spec without what does not exist before the swap, and has no effect on its node."""
+    """Return the spec without references that do not exist before the swap and do not affect its placement."""
     spec = replace(spec, replicas=replicas, autoscale=None, secrets=[], configs=[], routes=[], depends_on=[])
     return spec.with_sides(lambda side: replace(side, secrets=[], configs=[]))
 
@@ -235,7 +240,7 @@ def _find_former_node(wanted: StackContents, group: frozenset[str]) -> str:
 
 
 def _choose_any(state: State, wanted: StackContents, group: frozenset[str]) -> str:
-    """Data is restored even if no app mounts it, or its app fits nowhere."""
+    """Choose a fallback node, because data is restored even if no app mounts it, or its app fits nowhere."""
     tenant = state.find_node_tenant(wanted.namespace)
     former = {wanted.volumes[name].node_id for name in group if name in wanted.volumes}
     fitting = [node.id for node in state.nodes.values() if node.schedulable and node.belongs_to(tenant)]

@@ -1,4 +1,4 @@
-"""Decides the next step of a restore. `hivemind.stack_drivers.restores` executes it."""
+"""Decides the next step of restoring a stack from a backup. `hivemind.stack_drivers.restores` executes it."""
 
 from __future__ import annotations
 
@@ -20,14 +20,17 @@ from hivemind.orchestrator.restore_placement import NoPlace
 from hivemind.orchestrator.stack_deploys import Wait, record_failures
 
 NODE_PATIENCE_S = 600.0
-"""How long a restore waits for a node, which may be rebooting."""
+"""How long a restore waits for a lost node, which may be rebooting."""
 STOPPED_PATIENCE_S = 120.0
-"""The same while the stack is stopped, and could run on its current data."""
+"""How long a restore waits for a lost node while the stack is stopped and could run on its current data."""
 OBSTACLE_PATIENCE_S = 60.0
-"""How long a restore waits at least for the restored stack to become able to start."""
+"""Minimum time that a restore waits for the restored stack to become able to start."""
 STOP_LIMIT_S = 900.0
 CLOSED_LIMIT_S = 120.0
-"""Domains open after this time even if a service is still starting: it may need them itself, as for single sign-on."""
+"""Time after which the stack's domains reopen even if a service is still starting.
+
+The service may need them itself, for example for single sign-on.
+"""
 
 
 class Step(enum.Enum):
@@ -40,7 +43,7 @@ Decision = Step | PlaceRestore | AdvanceRestore | ReleaseRestore | Wait
 
 
 def decide(state: State, row: Restore, now_s: float, steps: Steps = NO_STEPS) -> Decision:
-    """Return the next step of a restore that is open, or can be undone."""
+    """Return the next step of a restore that is in progress, or that can still be undone."""
     if row.finished_at_s is not None:
         end_s = math.inf if row.lacks_data or row.previous is None else row.finished_at_s + get_undo_s(state)
         end_s += steps.delay_s(row.finished_at_s)
@@ -90,7 +93,7 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
     # A cordon or a full disk may end before the download does.
     if is_placed and not (is_fetched or any(state.nodes[each.node_id].draining for each in row.volumes)):
         return Wait()
-    # No time limit applies to this wait, so an obstacle from before it is forgotten.
+    # This wait has no time limit, so clear any earlier blocker.
     if is_fetched and find_restore_conflict(state, row) is not None:
         return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING) if row.obstacle else Wait()
     try:
@@ -107,7 +110,10 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
 
 
 def postpone(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait:
-    """Show why the stack keeps serving, and fail if that lasts. A long download is not given up soon."""
+    """Record why the stack must keep serving, and fail the restore if that persists.
+
+    The timeout is at least as long as the download took, so that a long download is not abandoned quickly.
+    """
     if obstacle != row.obstacle:
         return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING, obstacle)
     patience_s = max(OBSTACLE_PATIENCE_S, row.step_at_s - row.created_at_s)
@@ -122,7 +128,7 @@ def _decide_started(state: State, row: Restore, now_s: float) -> Decision:
     services = observe_restore(state, row, now_s)
     if failures := record_failures(state, [each for each in services if each.state == "failed"]):
         message = "; ".join(each.message for each in failures)
-        # `failures` means that the data is complete.
+        # Setting `failures` implies that the data is complete, so omit them otherwise.
         return AdvanceRestore(
             row.id, row.version, RestoreStatus.FAILED, message, () if row.lacks_data else tuple(failures)
         )
@@ -130,7 +136,7 @@ def _decide_started(state: State, row: Restore, now_s: float) -> Decision:
     if row.status is RestoreStatus.LOADING:
         return Wait(min(due_s, default=math.inf))
     if not due_s:
-        # The domains open first, so that the proxies can follow before anybody is told of the success.
+        # Open the domains first, so that the proxies can update before anybody is told of the success.
         return AdvanceRestore(row.id, row.version, RestoreStatus.SUCCEEDED if row.opens_early else row.status)
     opens_at_s = math.inf if row.opens_early else row.step_at_s + CLOSED_LIMIT_S
     return Wait(min(opens_at_s, *due_s)) if now_s < opens_at_s else AdvanceRestore(row.id, row.version, row.status)

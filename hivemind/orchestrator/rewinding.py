@@ -1,4 +1,7 @@
-"""Finds schedules that count a time as handled which has not come yet, because a clock was ahead."""
+"""Rewinds job, backup and pipeline schedules that a wrong clock has advanced into the future.
+
+Such a schedule considers future times already handled, and would not run until then.
+"""
 
 from __future__ import annotations
 
@@ -10,18 +13,21 @@ from consensus.log.features import COMPARED_AGES
 from consensus.store.state import State
 
 AHEAD_S = 900.0
-"""After a smaller step back, schedules wait for the clock to catch up, so that no run is repeated."""
+"""How far ahead a schedule must be to be rewound.
+
+After a smaller clock correction, schedules wait for the clock to catch up, so that no run is repeated.
+"""
 
 
 class Rewinding:
-    """Remembers the latest handled time, so that a round costs nothing while the schedules stay. For one term."""
+    """Plans rewinds for one leadership term, caching the latest handled time so that idle rounds cost nothing."""
 
     def __init__(self) -> None:
         self._tables: tuple[object, ...] = (None, None, None)
         self._latest_s = 0.0
 
     def plan(self, state: State, wall_s: float) -> list[RewindSchedules]:
-        """`wall_s` is Unix time."""
+        """Return a rewind command if any schedule is too far ahead. `wall_s` is Unix time."""
         tables = state.backup_schedules, state.jobs, state.pipelines
         if not all(map(operator.is_, tables, self._tables)):
             handled = (row.scheduled_until_s for table in tables for row in table.values())

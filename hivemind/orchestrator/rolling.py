@@ -1,10 +1,12 @@
-"""Replaces outdated replicas: those of restarted apps, on draining nodes, or of old revisions.
+"""Rolling replacement of outdated replicas: those of restarted apps, on draining nodes, or of old revisions.
 
-The new replica gets the same slot. By default it starts first, and the old one stops when the new one serves. If no
-node has room for the new one, the old one stops if the limits allow a replica to be missing. Otherwise it stays, and
-the pending task says why. A new replica that must be the only writer of a volume starts after the old one has ended.
-The old one then stops only when the new one is ready to start, so nothing stops if its image or a node is missing.
-No deployment or rollback stops a serving replica while no node would accept its successor.
+The replacement gets the same slot (replica number). By default it starts first, and the old replica stops once the new
+one is serving. If no node has capacity for the replacement, the old replica stops if the limits allow one to be
+unavailable. Otherwise it stays, and the pending task says why.
+
+A replacement that must be the only writer of a volume starts after the old replica has ended. The old replica then
+stops only once the replacement is ready to start, so nothing stops if the image or a node is missing. No deployment or
+rollback stops a serving replica while no node would accept its replacement.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ from runtime.supervision.containment import collect
 
 
 def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
-    """The next step of the replacement for each of `apps`."""
+    """Return the commands for the next replacement step of each of `apps`."""
     commands: list[CreateTasks | RemoveTasks] = []
     for name in sorted(apps):
         app = state.apps.get(name)
@@ -45,7 +47,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
                 # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
                 limits = replace(limits, unavailable=0)
             for replica_set in sets_of(state, app):
-                # Surplus tasks go first (`replicas`), because replacements could change which slots are surplus.
+                # Let `replicas` remove surplus tasks first, because replacements could change which slots are surplus.
                 if replica_set.surplus:
                     continue
                 commands += _plan_set(state, app, replica_set, limits)
@@ -59,7 +61,10 @@ def _awaits_turn(state: State, app: App) -> bool:
 
 
 def list_waiting_restarts(state: State, apps: Iterable[str]) -> list[str]:
-    """List those of `apps` whose restart waits for another operation, whose end does not change them."""
+    """List the apps whose restart waits for another operation.
+
+    They must be planned again in each round, because the end of that operation does not mark them as changed.
+    """
 
     def select(name: str) -> list[str]:
         return [name] if name in state.apps and find_restart_conflict(state, state.apps[name]) else []
@@ -68,7 +73,7 @@ def list_waiting_restarts(state: State, apps: Iterable[str]) -> list[str]:
 
 
 def list_dependent_rollouts(state: State) -> list[str]:
-    """List the apps whose deployment may go on because another app, a node or the move of a volume has changed."""
+    """List the apps whose deployment can be unblocked by a change to another app, a node or a volume move."""
 
     def select(name: str) -> list[str]:
         deployment = state.find_deployment(state.apps[name])
@@ -85,7 +90,7 @@ def list_dependent_rollouts(state: State) -> list[str]:
 
 
 def _awaits_apps(state: State, app: App) -> bool:
-    """Return whether replicas of the app serve, while its deployment waits for the apps that it depends on."""
+    """Return whether the app has serving replicas while its deployment waits for its dependencies."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return False
@@ -94,15 +99,15 @@ def _awaits_apps(state: State, app: App) -> bool:
 
 
 class Turnover(Struct):
-    """How far the replacement of one replica set is. Old tasks are outdated, new ones are their successors.
+    """The progress of replacing one replica set's outdated (old) tasks with new ones.
 
     Attributes:
         finished: old tasks that are no longer needed.
-        blocked: old tasks, by slot, whose successor finds no node.
-        awaited: old tasks, by slot, whose successor waits only for their end.
+        blocked: old tasks, grouped by slot, whose replacement finds no node.
+        awaited: old tasks, grouped by slot, whose replacement is waiting only for them to end.
         candidates: old tasks that may be replaced next.
-        under_way: the number of slots whose successor does not serve yet.
-        unsettled: whether a replica that was already replaced does not serve.
+        under_way: the number of slots whose replacement is not serving yet.
+        unsettled: whether a replica that has already been replaced is not serving.
     """
 
     finished: list[Task] = field(default_factory=list)
@@ -123,7 +128,7 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
         if not (is_held(state, app, task, available) or waits_for_handover(state, app, task))
         and not awaits_migration(state, app, task)
     ]
-    # Where the successor can only start after the old task, one replica has to be missing for a while.
+    # If a replacement can start only after the old task ends, one replica must be unavailable for a while.
     to_end = max(0, max(1, limits.unavailable) + available - replica_set.replicas)
     ending = [old for old in turnover.awaited if not any(is_held(state, app, task, available) for task in old)][:to_end]
     to_stop = max(0, limits.unavailable + available - replica_set.replicas - len(ending))
@@ -131,7 +136,7 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     stopped, started = _next(state, app, turnover, limits, to_stop - len(giving))
     gone = [*turnover.finished, *chain.from_iterable(ending), *chain.from_iterable(giving), *stopped]
     if gone and keeps_old_revision(state, app, app.revision):
-        # No successor can start, so those that replace lost replicas get the time to start.
+        # The new revision cannot start, so give the old revision's replacements for lost replicas time to start.
         gone = [task for task in gone if task.revision != app.revision or task.status.final or is_stranded(state, task)]
     kept = map_irreplaceable(state, app, replica_set, gone)
     removed = [task.id for task in gone if task.id not in kept]
@@ -143,7 +148,7 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
 
 
 def _look(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare: int) -> Turnover:
-    """Sort the old tasks. `spare`: how many of them may stop although their successors find no node."""
+    """Classify the old tasks. `spare` is how many may stop even though their replacements find no node."""
     turnover = Turnover()
     for slot, tasks in replica_set.slots.items():
         revision = replica_set.revisions[slot]
@@ -153,7 +158,7 @@ def _look(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare
         if not old:
             turnover.unsettled |= any(task.node_id is not None and not state.serves(task) for task in new)
         elif _replaced(state, new, limits) or not any(_may_serve(state, task) for task in old):
-            # An old task that does not run receives no requests, and its room may be needed for the new one.
+            # An old task that is not running receives no requests, and the new one may need its resources.
             turnover.finished += old
         elif lacks_place and _may_go_first(state, app, old, revision):
             turnover.finished += old
@@ -178,7 +183,7 @@ def _look(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare
 
 
 def _waits_in_cycle(state: State, new: Task, old: Task) -> bool:
-    """Whether `new` waits for other apps, while one of them may wait for a volume that only `old` has.
+    """Return whether `new` may be deadlocked: it waits for other apps, which wait for a volume that `old` holds.
 
     This happens if two apps swap their volumes, or if an app gives one to its new dependency.
     """
@@ -189,16 +194,16 @@ def _waits_in_cycle(state: State, new: Task, old: Task) -> bool:
 
 
 def _may_serve(state: State, task: Task) -> bool:
-    """Whether the task serves or may begin to. On an evacuated node, tasks that do not serve will not begin to."""
+    """Return whether the task is serving or may start to. On an evacuated node, no further task will start to."""
     node = state.nodes.get(task.node_id or "")
     return state.serves(task) if node is not None and node.evacuated else runs(task)
 
 
 def _may_go_first(state: State, app: App, old: list[Task], revision: int) -> bool:
-    """Whether the old tasks of a slot may stop before their successor has a node.
+    """Return whether a slot's old tasks may stop before their replacement has a node.
 
-    During a deployment they may if none of them serves: the new revision may repair the app. After a deployment that
-    completed without room for all replicas, they may if they are of another revision.
+    During a deployment they may if none of them is serving, since the new revision may repair the app. After a
+    deployment that completed without capacity for all replicas, they may if they belong to another revision.
     """
     if app.rollout:
         return not any(state.serves(task) for task in old)
@@ -210,10 +215,10 @@ def _replaced(state: State, new: list[Task], limits: Limits) -> bool:
 
 
 def _next(state: State, app: App, turnover: Turnover, limits: Limits, to_stop: int) -> tuple[list[Task], list[Task]]:
-    """The old tasks to stop, and those to start a successor for. At most `to_stop` serving tasks stop.
+    """Return the old tasks to stop, and those to start a replacement for. At most `to_stop` serving tasks stop.
 
-    A restart of the app goes on only while the replicas that it has replaced serve, so that a bad start does not affect
-    all of them. Drains do not change the app, and deployments have checks of their own, so both always go on.
+    A restart continues only while the replicas that it has replaced are serving, so that a bad start does not affect
+    all of them. Drains do not change the app, and deployments have their own checks, so both always continue.
     """
     held = turnover.unsettled and not app.rollout
     allowed = [task for task in turnover.candidates if not held or task.generation == app.generation]

@@ -1,7 +1,7 @@
-"""Decides the next move of each deployment: the next step, completion, failure or rollback.
+"""Decides each app deployment's next transition (`Move`): next step, completion, failure or rollback.
 
-Moves are replicated, and the replicas follow them (`replicas`, `rolling`), so a new leader continues where the last one
-stopped.
+Transitions are stored in the replicated state, and `replicas` and `rolling` adjust the replicas to them. So a new
+leader continues where the previous one stopped.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ ROUTE_WATCH_S = 3.0
 
 
 class Wait(Struct, frozen=True):
-    """No move before `until_s` (Unix seconds) unless the state changes. Infinity: time alone causes no move."""
+    """Do nothing before `until_s` (Unix seconds) unless the state changes. Infinity means no timer."""
 
     until_s: float = INF
 
@@ -56,12 +56,12 @@ Decision = Advance | Wait
 
 
 def plan(state: State, wall_s: float) -> list[Command]:
-    """At most one move for each app. `wall_s` is Unix time, as in the state."""
+    """Return at most one transition for each app. `wall_s` is Unix time, as in the state."""
     return judge(state, wall_s)[0]
 
 
 def judge(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[Command], float]:
-    """The commands, and when to look again if the state does not change, in Unix seconds; infinity for never.
+    """Return the commands, and when to plan again if the state does not change (Unix seconds, or infinity).
 
     `watch_s` is how long new replicas must keep running before their deployment is complete.
     """
@@ -128,20 +128,20 @@ def _decide_forward(state: State, app: App, deployment: Deployment, wall_s: floa
 
 
 def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_s: float) -> Decision | None:
-    """What delays or prevents the completion of a deployment whose new replicas all serve; None if nothing does.
+    """Monitor a deployment whose new replicas all serve. Return a wait or a failure, or None if it may complete.
 
-    The watch follows the promotion, so that new ports and routes do not wait for it. A replica that fails meanwhile
-    fails the deployment like any other.
+    Monitoring comes after the promotion, so that new ports and routes do not wait for it. A replica that fails during
+    it fails the deployment as usual.
     """
     if (watch_s or deployment.strategy.has_own_monitor) and (decision := _judge_responses(state, app, deployment)):
         return decision
-    # Below this level, the watch would make the cluster refuse further deployments.
+    # Below this feature level, monitoring would make the cluster refuse further deployments.
     if state.feature_level < MEASURED_STATES or deployment.strategy.has_own_monitor:
         return None
     if not tolerates(deployment) and (why := describe_closed_route(state, app, deployment)):
         return Move.FAIL, why
     if not deployment.in_place:
-        # Replicas that may fail, and serve again and again, do not prolong it.
+        # Replicas whose failures are tolerated, and that keep restarting, must not prolong the monitoring.
         since_s = min(measure_progress(state, app, deployment, wall_s).steady_at_s, deployment.step_at_s)
     elif list_added_route_ports(state, app, deployment) and deployment.step_at_s <= wall_s + CLOCK_SKEW_S:
         since_s, watch_s = deployment.step_at_s, min(watch_s, ROUTE_WATCH_S)
@@ -151,9 +151,9 @@ def _watch(state: State, app: App, deployment: Deployment, wall_s: float, watch_
 
 
 def _judge_responses(state: State, app: App, deployment: Deployment) -> Decision | None:
-    """Wait while a site has had errors since the new replicas took over, and fail if they last.
+    """Wait while the app's domains have returned errors since the new replicas took over. Fail if they persist.
 
-    While other apps of the stack are still being replaced, the errors may be theirs.
+    Do not fail while other apps of the stack are still being replaced, because the errors may be theirs.
     """
     errors = [(domain, each) for domain, each in list_blaming_troubles(state, deployment) if not each.is_slow]
     if not errors or tolerates(deployment):
@@ -172,7 +172,7 @@ def _complete(state: State, app: App, deployment: Deployment, seen: Progress) ->
 
 
 def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, late: bool) -> str:
-    """Why the deployment has failed; "" if it has not."""
+    """Return why the deployment has failed, or "" if it has not."""
     strategy = deployment.strategy
     if seen.failing > (strategy.max_failure_ratio or 0.0) * seen.wanted:
         return f"{seen.failing} of {seen.wanted} new replicas fail: {describe_failures(state, app, deployment)}"
@@ -195,7 +195,7 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
 
 
 def _go_on(state: State, deployment: Deployment, seen: Progress, wall_s: float, *, complete: bool) -> Decision:
-    """The next move after a step that is complete or late."""
+    """Return the next transition after a step that is complete or overdue."""
     strategy = deployment.strategy
     # In a blue-green deployment, the second step is the switch itself.
     switches = isinstance(strategy, BlueGreen)
@@ -219,15 +219,15 @@ def _impossible(state: State, app: App, deployment: Deployment) -> str:
 
 
 def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
-    """A rollback is complete when the old replicas serve and the new ones are gone.
+    """Decide the next transition of a rollback, which completes when the old replicas serve and the new are gone.
 
-    After `progress_deadline` without progress, it is forced: new replicas stop although old ones do not serve. After
-    the same time again, it completes without the old replicas that cannot be restored, such as those of a lost node.
-    A new replica that serves stays as long as no node would accept the old one.
+    After `progress_deadline` without progress, the rollback is forced: new replicas stop even though old ones are not
+    serving. After the same time again, it completes without the old replicas that cannot be restored, such as those of
+    a lost node. A serving new replica stays for as long as no node would accept the old one.
     """
     strategy, patience_s = deployment.strategy, deployment.strategy.progress_deadline_s
     wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
-    # A blocked drain may last for ever, and its replicas serve meanwhile.
+    # Ignore the pending replacements of a blocked drain: it may last forever, while its replicas keep serving.
     successors = set(map_staying(state, app, wanted).values())
     wanted = [task for task in wanted if task.id not in successors]
     old = [task for task in wanted if task.revision == app.revision]
@@ -254,7 +254,10 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
 
 
 def _winner(state: State, deployment: Deployment) -> int:
-    """The revision with the fewest failures a replica, then the largest variant, then the first; 0 if none compete."""
+    """Return the winning revision of an A/B test, or 0 if there is no contest.
+
+    The fewest failures per replica wins. Ties go to the largest variant, and then to the first.
+    """
     if not isinstance(deployment.strategy, ABTesting) or len(deployment.new_revisions) < 2:
         return 0
     tasks = list_new_tasks(state, state.apps[deployment.app], deployment)

@@ -1,4 +1,4 @@
-"""Starts the attempts of runs, until each run has completed or its time is over."""
+"""Starts the task attempts of job and hook runs, until each run has completed or timed out."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Command = AttemptRun | EndRun | RemoveTasks
 
 
 def plan(state: State, owners: Iterable[str], wall_s: float) -> list[Command]:
-    """For the unfinished runs of `owners`, which are jobs and deployments. `wall_s` is Unix time."""
+    """Return the commands for the unfinished runs of `owners` (jobs and deployments). `wall_s` is Unix time."""
     commands: list[Command] = []
     for owner in sorted(owners):
         for run in state.list_runs(owner):
@@ -38,7 +38,7 @@ def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
 
 
 def _slots_to_start(state: State, run: Run, busy: set[int]) -> list[int]:
-    """The slots that need an attempt now. `busy` have one."""
+    """Return the slots that need a new attempt now. The slots in `busy` already have one."""
     if run.waits and state.list_blocking_tasks(run):
         return []
     policy, done = run.policy, set(run.completed)
@@ -53,7 +53,7 @@ def _slots_to_start(state: State, run: Run, busy: set[int]) -> list[int]:
 
 
 def due_s(state: State, owner: str) -> float:
-    """When the runs of `owner` need another look if nothing changes, in Unix seconds; infinity for never."""
+    """Return when to plan `owner`'s runs again if nothing changes, in Unix seconds, or infinity for never."""
     instants = [float("inf")]
     for run in state.list_runs(owner):
         if not run.status.finished:

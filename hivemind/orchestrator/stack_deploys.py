@@ -1,6 +1,7 @@
 """Decides the next step of a stack deploy: start, finish, succeed, roll back or fail.
 
-`hivemind.stack_drivers.deploys` executes the steps, since those that change apps need the API's admission.
+`hivemind.stack_drivers.deploys` executes the steps, because steps that change apps must pass the API's admission
+checks.
 """
 
 from __future__ import annotations
@@ -31,12 +32,15 @@ from consensus.store.tables import list_keys
 
 MOST_FAILURES, MOST_REPLICAS = 5, 3
 ADOPTION_PROOF_S = 1.0
-"""How long a service that nothing probes must run before an adoption switches the traffic, during its outage."""
+"""How long a service without checks or ports must run before it takes over from an adopted Compose project.
+
+The site is down during this time.
+"""
 _OUTCOMES = {DeploymentStatus.FAILED: "has failed", DeploymentStatus.PAUSED: "is paused"}
 
 
 class Step(enum.Enum):
-    """Changes of the stack's objects."""
+    """The steps that change the stack's objects."""
 
     START = enum.auto()
     FINISH = enum.auto()
@@ -44,7 +48,7 @@ class Step(enum.Enum):
 
 
 class Wait(Struct, frozen=True):
-    """No step before `until_s` (Unix seconds) unless the state changes."""
+    """Do nothing before `until_s` (Unix seconds) unless the state changes."""
 
     until_s: float = math.inf
 
@@ -53,7 +57,7 @@ Decision = Step | AdvanceStackDeploy | Wait
 
 
 def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
-    """Return the next step of an open deploy. `watch_s`: how long new replicas must keep running."""
+    """Return the next step of a deploy in progress. `watch_s` is how long new replicas must keep running."""
     if state.is_suspended(row.stack) or explain_restoring(state, row.stack):
         return Wait()
     if row.adoption is not None and row.adoption.is_open:
@@ -81,7 +85,7 @@ def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Deci
 
 
 def _awaits_failed(state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]) -> bool:
-    """Return whether a service waits for a failed one. Without a rollout, no deadline would end that wait."""
+    """Return whether a service is waiting for a failed one. Without a rollout, no deadline would end that wait."""
     app = find_row(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
     if app is None or app.rollout or service.due_at_s < math.inf:
         return False
@@ -90,7 +94,10 @@ def _awaits_failed(state: State, row: StackDeploy, service: ServiceProgress, fai
 
 
 def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: float, watch_s: float) -> Decision:
-    """Return the next step of a deploy that can still return to its compose project. The last stage ends that."""
+    """Return the next step of a deploy that is taking over a Compose project.
+
+    Until its last stage, such a deploy can still revert to that project.
+    """
     removal = "" if is_member(state, adoption.node_id) else f"node {adoption.node_id} has left the cluster"
     if row.status is StackDeployStatus.ROLLING_BACK:
         if row.rollback_changes is None:
@@ -113,7 +120,10 @@ def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: 
 
 
 def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
-    """Return when a service is up, as for ``docker compose up --wait``. It is watched longer after the switch."""
+    """Return when a service counts as up, as for ``docker compose up --wait``.
+
+    It is monitored for longer after the switch.
+    """
     if service.state == "ready":
         return 0.0
     if service.kind != "app" or not 0 < service.wanted <= service.ready:
@@ -201,7 +211,7 @@ def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServicePro
 
 
 def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
-    """Name the lost nodes that had the stack's volumes, since a failed deploy's code may then not be at fault."""
+    """Name the lost nodes that held the stack's volumes, since the deploy's code may then not be at fault."""
     lost: dict[str, list[str]] = defaultdict(list)
     for name in (name for name in list_keys(state, "volumes", row.stack) if not state.volumes[name].snapshot):
         group, node = find_group(state, name), state.nodes.get(state.volumes[name].node_id or "")
@@ -235,7 +245,7 @@ def _advise_repair(state: State, row: StackDeploy) -> str:
 
 
 def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
-    """Return the first failures. The driver adds the log lines of replicas that have none yet."""
+    """Build records for the first few failed services. The driver later adds any missing log lines."""
     failures = []
     for each in failed[:MOST_FAILURES]:
         rollout = state.deployments.get(each.deployment_id)

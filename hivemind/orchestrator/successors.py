@@ -1,4 +1,4 @@
-"""Whether the successor of a replica could start anywhere, which decides if the replica may stop first."""
+"""Checks whether a replica's replacement could be scheduled at all, before the replica is stopped for it."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapsh
 
 
 def map_irreplaceable(state: State, app: App, replica_set: ReplicaSet, tasks: Iterable[Task]) -> dict[str, str]:
-    """Return those of `tasks` that serve and must stay, by id, with the reason why no node accepts their successor.
+    """Return the serving `tasks` that must stay because no node would accept their replacement, with the reason.
 
-    Room, ports and devices do not count, because stopping the task may free them. Drains and restarts have limits of
-    their own.
+    The result is keyed by task id. Capacity, ports and devices are ignored, because stopping the task may free them.
+    Drains and restarts have their own limits.
     """
     successors = []
     for task in filter(state.serves, tasks):
@@ -35,7 +35,7 @@ def map_irreplaceable(state: State, app: App, replica_set: ReplicaSet, tasks: It
 
 
 def explain_no_successors(state: State, app: App) -> str:
-    """Return why a deployment that stops all replicas first must leave them serving; "" if it need not."""
+    """Return why a deployment that stops all replicas first must leave them serving, or "" if it need not."""
     deployment = state.find_deployment(app)
     if deployment is None or not (deployment.is_stopping_all and deployment.replicas and app.spec.replicas):
         return ""
@@ -61,7 +61,7 @@ def _omit_held(demand: Demand) -> Demand:
 
 
 def explain_irreplaceable(state: State, app: App) -> str:
-    """Return why outdated replicas of the app keep serving; "" if their successors could start."""
+    """Return why the app's outdated replicas must keep serving, or "" if their replacements could start."""
     for each in sets_of(state, app):
         old = (
             task for slot, tasks in each.slots.items() for task in tasks if not fits(state, task, each.revisions[slot])

@@ -1,10 +1,10 @@
-"""One term of leadership: rounds of planning and proposing.
+"""The orchestrator's reconciliation loop for one Raft leadership term: rounds of planning and proposing.
 
-A round starts when the replicated state or gossip changes, or when a stage is due by time. Changes within
-`batch_window_s` share a round, so that many reports make one plan. The commands of a round change the state, too, so
-rounds follow until nothing is left to do. Large plans are made in a worker thread over the immutable State.
+A round starts when the replicated state or gossip changes, or when a stage's timer is due. Changes within
+`batch_window_s` share a round, so that many reports lead to one plan. A round's commands change the state too, so
+rounds continue until nothing is left to do. Large plans are computed in a worker thread on the immutable state.
 
-While the nodes are calm, a round that only an entry has caused does not judge them again: see `_Calm`.
+While all nodes are healthy, a round caused only by a log entry skips the node checks: see `_Calm`.
 """
 
 from __future__ import annotations
@@ -43,26 +43,26 @@ from runtime.supervision.workers import Workers
 log = structlog.get_logger()
 
 THREAD_FROM_SIZE = 1500
-"""The size (nodes and tasks) from which a plan is made in a thread: about 5 ms of work. A thread costs 0.2 ms."""
+"""The plan size (nodes and tasks) from which a worker thread is used: about 5 ms of work. A thread costs 0.2 ms."""
 
 RECHECK_S = 1.0
-"""The period of rounds while the leader waits for something that causes no event, as a learner that catches up."""
+"""Poll interval while the leader waits for something that causes no event, such as a learner catching up."""
 
 LONGEST_WAIT_S = 30.0
-"""The longest wait for an instant of the wall clock, because that clock may be changed meanwhile."""
+"""Maximum sleep when waiting for a wall clock time, because that clock may be changed meanwhile."""
 
 RETRY_FAILED_S = 10.0
-"""The pause before the leader looks at the whole cluster again after an unexpected error about an app or a job."""
+"""Delay before the whole cluster is planned again after an unexpected error about an app or a job."""
 
 VOTER_TIMEOUT_S = 10.0
 HAND_OVER_TIMEOUT_S = 2.0
 
 
 class _Calm(Struct, frozen=True):
-    """A round has found all nodes ready, undoubted and without conditions, and the voters as they should be.
+    """The cached finding that all nodes are ready, unsuspected and without conditions, and the voters are right.
 
-    That holds until one of these rows changes, anything but an entry wakes the leader, or `until_s` on the loop's
-    clock. `deadline_s` is when the nodes need a round although nothing happens.
+    It holds until `nodes` or `cluster` changes, until anything but a log entry wakes the leader, or until `until_s`
+    (event loop time). `deadline_s` is when the nodes need a round even if nothing happens.
     """
 
     nodes: Map[str, Node]
@@ -75,7 +75,7 @@ class _Calm(Struct, frozen=True):
 
 
 class Term:
-    """The leader's own data for one term. `run` is called once, and cancelled when the term is over."""
+    """The reconciliation loop and its state for one term. Call `run` once, and cancel it when the term ends."""
 
     def __init__(self, deps: Deps, config: OrchestratorConfig) -> None:
         self._deps = deps
@@ -91,7 +91,7 @@ class Term:
         self._retry_at_s = math.inf
         self._calm: _Calm | None = None
         self._is_stirred = False
-        """Whether anything but an entry has woken the leader since the nodes were judged."""
+        """Whether anything but a log entry has woken the leader since the nodes were last checked."""
 
     def _wake(self) -> None:
         self._is_stirred = True
@@ -109,7 +109,8 @@ class Term:
                 while True:
                     self._woken = trio.Event()
                     pause_s = await self._round(nursery, pings)
-                    # The first change after a quiet time is handled at once, later ones wait for the batch window.
+                    # The first change after an idle period is handled immediately; later ones wait for the batch
+                    # window.
                     earliest_s = trio.current_time() + max(self._config.batch_window_s, pause_s)
                     with trio.move_on_at(self._next_deadline_s()):
                         await self._woken.wait()
@@ -165,9 +166,9 @@ class Term:
         return pause_s
 
     async def _run_stage(self, stage: Stage) -> tuple[float, bool]:
-        """Plan and propose. Returns the seconds of planning, and whether all commands were accepted.
+        """Plan one stage and propose its commands. Return the planning time in seconds, and whether all were accepted.
 
-        A stage that fails does not keep the later ones from running. Raises ConsensusError.
+        A failing stage does not keep later stages from running. Raises `ConsensusError`.
         """
         try:
             job = stage(self._deps.fsm.state, trio.current_time(), self._deps.wall_s())
@@ -183,17 +184,17 @@ class Term:
     async def _make(self, job: Job) -> Sequence[AnyCommand]:
         if job.size < THREAD_FROM_SIZE:
             if job.size:
-                # Several stages in one step would hold the event loop for longer than allowed.
+                # Yield first: several stages in one step would block the event loop for too long.
                 await trio.lowlevel.checkpoint()
             return job.make()
         return await trio.to_thread.run_sync(job.make, abandon_on_cancel=True)
 
     async def _propose(self, stage: str, commands: Sequence[AnyCommand]) -> bool:
-        """Returns whether all were accepted."""
+        """Propose a stage's commands in order, and return whether all were accepted."""
         accepted = True
         for command in commands:
             if isinstance(command, AdvanceDeployment) and command.move is Move.FAIL:
-                # The deployment must fail, also if the last lines of its replicas cannot be added.
+                # The deployment must fail even if its replicas' last log lines cannot be attached.
                 with contained("last lines of failed replicas"):
                     command = await with_failed_replicas(command, self._deps.fsm.state, self._deps.last_lines)
             elif isinstance(command, RaiseAlert):

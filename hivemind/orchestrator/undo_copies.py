@@ -1,4 +1,7 @@
-"""Ends the copies that were kept to undo a restore or a deploy, once their time is over or their room is needed."""
+"""Expires the old volume data that was kept for undoing a restore or a deploy.
+
+A copy expires when its retention time is over, or when its space is needed.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from consensus.store.state import State
 
 
 def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[ExpireKeptCopy], float]:
-    """Return the decisions, and when to look again although nothing changes. Times are in Unix seconds."""
+    """Return the expiry commands, and when to plan again if nothing changes. Times are Unix seconds."""
     ends_s = {
         copy.id: compute_end_s(state, copy) + steps.delay_s(copy.kept_at_s)
         for copy in state.kept_copies.values()

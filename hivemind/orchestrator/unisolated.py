@@ -1,4 +1,4 @@
-"""Moves the tasks that wait on a node which cannot isolate them, if another node fits them."""
+"""Reschedules tasks that are stuck on a node which cannot provide the network isolation that they need."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapsh
 
 
 def plan(state: State, node_metrics: NodeMetrics) -> list[RemoveTasks]:
-    """Removes the tasks, whose successors are placed like all new tasks. A task stays with the data of its volumes."""
+    """Return commands that remove the stuck tasks that fit on another node.
+
+    Their replacements are placed like any new task. A task whose volumes' data is on the node stays there.
+    """
     waiting = [wish for _, wish in describe_tasks(state, _find_waiting(state))]
     if not waiting:
         return []

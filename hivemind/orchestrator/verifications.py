@@ -1,4 +1,7 @@
-"""Has the newest backups read back by `verify_schedule`, and ends the verifications whose node is lost."""
+"""Schedules backup verification, which reads back a volume's newest backup according to `verify_schedule`.
+
+It also fails the verifications whose node is lost.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,19 @@ _find_due_s = lru_cache(maxsize=4096)(next_due_s)
 
 
 class VerificationWatch:
-    """`due_at_s` is when the next verification begins or times out, in Unix seconds. For one term."""
+    """Plans backup verifications for one leadership term.
+
+    `due_at_s` is when the next verification starts or times out, in Unix seconds.
+    """
 
     def __init__(self) -> None:
         self.due_at_s = math.inf
 
     def plan(self, state: State, wall_s: float) -> list[BeginVerification | EndVerification]:
-        """`wall_s` is Unix time. A verification waits for the first backup, and for the volume's node."""
+        """Return the commands that start due verifications and end lost ones. `wall_s` is Unix time.
+
+        A verification waits for the first backup, and for the volume's node to be available.
+        """
         commands: list[BeginVerification | EndVerification] = []
         self.due_at_s = math.inf
         for name, schedule in state.backup_schedules.items():

@@ -1,8 +1,8 @@
-"""Chooses the voters of Raft: 1, 3 or 5 nodes, spread over the label `topology.zone`, with one change at a time.
+"""Chooses the Raft voters: 1, 3 or 5 nodes, spread over the `topology.zone` label, one change at a time.
 
-With two nodes only one votes, because two voters would stop when either is lost. Voters are added to an odd number only
-if the next odd number can be reached, because an even number needs a larger majority and survives no more losses. The
-exception is a better spread over zones: there the new voter is added before an old one is removed.
+With two nodes only one votes, because two voters would lose quorum when either is lost. An odd number of voters grows
+only if the next odd number can be reached, because an even number needs a larger majority without surviving more
+failures. The exception is improving the spread over zones: there the new voter is added before an old one is removed.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ ZONE = "topology.zone"
 
 
 def voters_wanted(members: int) -> int:
-    """The number of voters in a cluster of `members` nodes."""
+    """Return the desired number of voters for a cluster of `members` nodes."""
     return 5 if members >= 5 else 3 if members >= 3 else 1
 
 
@@ -48,10 +48,13 @@ def plan(
     evidence: Mapping[str, Evidence],
     config: OrchestratorConfig,
 ) -> VoterChange | None:
-    """The next change, or None. `self_id` is the leader, which gives up its vote only if it leaves the cluster."""
+    """Return the next voter change, or None.
+
+    `self_id` is the leader, which gives up its vote only if it is leaving the cluster.
+    """
     members = [node for node in nodes.values() if node.status not in (NodeStatus.LEFT, NodeStatus.JOINING)]
     others = sorted(voter for voter in voters if voter != self_id)
-    # A node that joins again under its old name has lost its log. Its vote could elect a leader without acknowledged
+    # A node that rejoins under its old name has lost its log. Its vote could elect a leader that lacks acknowledged
     # entries.
     gone = [v for v in others if v not in nodes or nodes[v].status in (NodeStatus.LEFT, NodeStatus.JOINING)]
     if gone:
@@ -75,7 +78,7 @@ def plan(
 
 
 def _zones(nodes: Mapping[str, Node], voters: Sequence[str]) -> Counter[str | None]:
-    """The number of voters in each zone. Nodes without a zone form one zone."""
+    """Return the number of voters in each zone. Nodes without a zone count as one zone."""
     return Counter(_zone(nodes[voter]) for voter in voters if voter in nodes)
 
 
@@ -84,7 +87,7 @@ def _zone(node: Node) -> str | None:
 
 
 def _surplus(others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[str]) -> str:
-    """The voter to remove: a lost one, else the newest member of the zone with the most voters."""
+    """Return the voter to remove: a lost one, or else the newest member of the zone with the most voters."""
     zones = _zones(nodes, voters)
 
     def rank(voter: str) -> tuple[bool, int, float, str]:
@@ -95,7 +98,7 @@ def _surplus(others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[
 
 
 def _spreads_better(candidate: str, others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[str]) -> bool:
-    """Whether another zone has at least two voters more than the candidate's, and one of them is not the leader."""
+    """Return whether a non-leader voter is in a zone with at least two more voters than the candidate's."""
     zones = _zones(nodes, voters)
     here = zones[_zone(nodes[candidate])]
     return nodes[candidate].schedulable and any(zones[_zone(nodes[voter])] >= here + 2 for voter in others)
@@ -118,14 +121,14 @@ def may_change(
     evidence: Mapping[str, Evidence],
     config: OrchestratorConfig,
 ) -> bool:
-    """Whether a change is needed that may only wait for a node to catch up, which causes no event."""
+    """Return whether a change would be due once all nodes have caught up, which must be polled for."""
     return plan(nodes, self_id, voters, lambda node_id: True, evidence, config) is not None
 
 
 def _candidates(
     members: Sequence[Node], nodes: Mapping[str, Node], voters: Sequence[str], caught_up: Callable[[str], bool]
 ) -> list[str]:
-    """Nodes that could become voters. Those in zones with the fewest voters come first."""
+    """Return the nodes that could become voters, starting with those in the zones with the fewest voters."""
     zones = _zones(nodes, voters)
     able = [
         node

@@ -1,4 +1,4 @@
-"""Starts the operations whose turn has come, and raises an alert for those that wait long."""
+"""Resumes queued operations once their conflicts have ended, and alerts about those that wait too long."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ _MAX_NAMED = 3
 
 
 class WaitWatch:
-    """Remembers since when operations wait. A new leader counts anew, but keeps the alerts of waits that continue."""
+    """Tracks how long each operation has waited.
+
+    A new leader restarts the count, but keeps the alerts of waits that continue.
+    """
 
     def __init__(self) -> None:
         self._reviewed_s = -math.inf
@@ -33,7 +36,7 @@ class WaitWatch:
         self._since_s: dict[tuple[str, str], float] = {}
 
     def list_deadlines_s(self, now_s: float, wall_s: float) -> list[float]:
-        """Return when to look again if the state does not change, on the loop's clock."""
+        """Return when to plan again if the state does not change, in event loop time."""
         return [] if self._due_at_s == math.inf else [now_s + min(REVIEW_S, max(0.0, self._due_at_s - wall_s))]
 
     def plan(self, state: State, wall_s: float) -> list[ResumeOperations | RaiseAlert | ResolveAlert]:
@@ -66,14 +69,17 @@ class WaitWatch:
 
 
 def _list_waiters(state: State, stack: str, wall_s: float) -> list[waits.Waiter]:
-    """One broken schedule must not hide what else waits in its namespace."""
+    """Return a stack's waiting operations. One broken backup schedule must not hide the others."""
     schedules = list_keys(state, "backup_schedules", stack)
     backups = collect("backup schedule", schedules, lambda key: waits.list_schedule_waiters(state, key, wall_s))
     return [*waits.list_unscheduled_waiters(state, stack, wall_s), *backups]
 
 
 def _name_resource(state: State, subject: str) -> str:
-    """Stacks are no resources. One of the namespace's objects lets its users see the alert."""
+    """Return the resource to attach a stack's alert to, since a stack is not a resource itself.
+
+    Using one of the namespace's objects lets that namespace's users see the alert.
+    """
     tables = (("app", "apps"), ("job", "jobs"), ("volume", "volumes"))
     return next((f"{kind}/{key}" for kind, table in tables for key in list_keys(state, table, subject)), subject)
 

@@ -1,33 +1,33 @@
 """The peer channel: all TCP traffic between nodes, over mutual TLS, and the certificates for it.
 
-`PeerChannel` offers three kinds of connections. A call is a request with a response. A link is a one-way message queue
-that reconnects automatically. A stream carries bytes both ways.
+`PeerChannel` offers three kinds of connections. A call is an RPC: a request with a response. A link is a one-way
+message queue that reconnects automatically. A stream carries bytes in both directions.
 
 **The channel**
 
-- `channel`: `PeerChannel`, which other code uses.
-- `calls`, `links`, `stream`: the calling side of the three kinds. `inbound`: their accepting side.
+- `channel`: `PeerChannel`, the interface that other code uses.
+- `calls`, `links`, `stream`: the client side of the three kinds. `inbound`: their server side.
 - `resumption`: lets calls survive a connection reset.
-- `client`: dials a peer. `server`: accepts connections, with limits and deadlines.
+- `client`: connects to a peer. `server`: accepts connections, with limits and deadlines.
 - `services`: the handlers that this node has registered.
-- `lost_machines`: ends streams to machines without power.
-- `outbox`: a bounded queue of frames for one connection.
+- `lost_machines`: closes streams to machines that have lost power.
+- `outbox`: a bounded send queue for one connection.
 - `config`, `metrics`: settings and counters. The errors are in runtime/peers/errors.py.
 
 **The protocol**
 
-- `connection`: sends and receives messages over TLS. `tls_stream`, `tls`: TLS over a trio socket, and its errors in
-  words.
+- `connection`: sends and receives messages over TLS. `tls_stream`, `tls`: TLS over a trio socket, and readable TLS
+  error messages.
 - `messages`: the messages and their encoding. `frames`: how messages are delimited.
-- `hello`: the checks of both sides when a connection begins. `admission`: limits for connections by address.
-- `removal_notices`: whether the members refuse this node because they have removed it.
+- `hello`: validates the handshake that opens each connection. `admission`: per-address connection limits.
+- `removal_notices`: tracks whether the members reject this node because it was removed.
 
 **Trust**
 
 - `identity`: the file with a node's key, certificate and shared keys. `trust`: the identity in use.
 - `ca`: the cluster's certificate authority. `names`: the names in certificates.
-- `join`: how a new node gets its certificate. `token`: the join token that it needs. `vouch`: how machines with one
-  shared secret recognise each other without a token.
+- `join`: how a new node gets its certificate. `token`: the join token that it needs. `vouch`: how machines with a
+  shared secret authenticate each other without a token.
 """
 
 from hivemind.peer.channel import PeerChannel

@@ -1,4 +1,7 @@
-"""Limits for unfinished handshakes, in all and by address, and for the streams of an address. Pure."""
+"""Connection limits for the peer server: caps unfinished handshakes and open streams. Does no I/O.
+
+Handshakes are limited in total and per IP address, and streams per IP address.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,10 @@ from hivemind.peer.config import PeerConfig
 
 
 class Admission:
-    """Counts connections, and refuses those over a limit. A connection is a stranger until its hello is done.
+    """Counts incoming connections, and rejects those over a limit.
 
-    Calls and links of members have no limit, so that the streams of users cannot lock them out.
+    A connection counts as unauthenticated until its handshake (the hello exchange) completes. Members' calls and links
+    are not limited, so that users' streams cannot lock them out.
     """
 
     def __init__(self, config: PeerConfig) -> None:
@@ -22,11 +26,11 @@ class Admission:
 
     @property
     def stranger_count(self) -> int:
-        """The number of connections whose hello is not done."""
+        """The number of connections whose handshake has not completed."""
         return self._strangers.total()
 
     def enter(self, address: str) -> str | None:
-        """Count a new connection and return None, or return the reason to close it at once."""
+        """Count a new connection and return None, or return the reason to close it immediately."""
         if self.stranger_count >= self._config.max_handshakes:
             return "too many handshakes at once"
         if self._strangers[address] >= self._config.max_handshakes_per_address:
@@ -35,7 +39,7 @@ class Admission:
         return None
 
     def known(self, address: str) -> None:
-        """Note that a connection's hello is done, or that it is closed before."""
+        """Stop counting a connection as unauthenticated, because its handshake completed or it was closed."""
         _less(self._strangers, address)
 
     def takes_stream(self, address: str) -> bool:
@@ -43,7 +47,7 @@ class Admission:
 
     @contextmanager
     def stream(self, address: str) -> Iterator[None]:
-        """Counts a stream while it is open."""
+        """Count a stream against its address's limit for the duration of the block."""
         self._streams[address] += 1
         try:
             yield
@@ -52,7 +56,7 @@ class Admission:
 
 
 class LogBudget:
-    """Limits log lines to a burst and then to some a second, so that invalid connections cannot fill the disk."""
+    """A token bucket for log lines, so that invalid connections cannot fill the disk."""
 
     def __init__(self, *, burst: int = 20, per_s: float = 1.0) -> None:
         self._burst = burst
@@ -62,7 +66,7 @@ class LogBudget:
         self.suppressed = 0
 
     def take(self, now_s: float) -> bool:
-        """Whether a line may be written now. Counts the others in `suppressed`."""
+        """Return whether a line may be logged now. If not, count it in `suppressed`."""
         if self._last_s is not None:
             self._left = min(self._burst, self._left + (now_s - self._last_s) * self._per_s)
         self._last_s = now_s

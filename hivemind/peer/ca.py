@@ -23,7 +23,7 @@ from runtime.peers.errors import CertificateInvalid
 CERTIFICATE_LIFETIME_S = 90 * 86_400
 CA_LIFETIME_S = 20 * 365 * 86_400
 CLOCK_SKEW_S = 3_600
-"""How far in the past a new certificate's validity begins, so that a node whose clock is slow accepts it."""
+"""How far a new certificate's validity is backdated, so that a node with a slow clock accepts it."""
 KNOWN_PAST_S = datetime(2024, 1, 1, tzinfo=UTC).timestamp()
 
 _SIGNATURE = x509.KeyUsage(
@@ -59,9 +59,10 @@ class ClusterCA:
 
     @classmethod
     def make(cls, cluster_id: str, *, now_s: float, any_clock: bool = False) -> ClusterCA:
-        """Make a new CA for the cluster. `now_s` is in seconds since the epoch.
+        """Create a new CA for the cluster. `now_s` is in Unix seconds.
 
-        With `any_clock`, it is valid even if that time is wrong: a CA that begins too late would lock all nodes out.
+        With `any_clock`, the validity period also covers a fixed date in the past, so that the CA is valid even if
+        `now_s` is wrong. A CA whose validity starts too late would lock out all nodes.
         """
         start_s, end_s = sorted((now_s, KNOWN_PAST_S)) if any_clock else (now_s, now_s)
         if not 0 < len(cluster_id) <= 64:
@@ -90,7 +91,7 @@ class ClusterCA:
 
     @classmethod
     def load(cls, certificate_pem: str, key_pem: str) -> ClusterCA:
-        """Read a CA from PEM. Raises CertificateInvalid if the key is not the certificate's."""
+        """Load a CA from PEM. Raises `CertificateInvalid` if the key does not match the certificate."""
         certificate = load_certificate(certificate_pem)
         key = load_key(key_pem)
         if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
@@ -99,7 +100,7 @@ class ClusterCA:
 
     @classmethod
     def unseal(cls, certificate_pem: str, sealed_key: bytes, *member_keys: bytes) -> ClusterCA:
-        """Decrypt a key that :meth:`seal_key` encrypted. Raises CertificateInvalid if no member key fits."""
+        """Load a CA whose key was encrypted by :meth:`seal_key`. Raises `CertificateInvalid` if no member key fits."""
         for member_key in member_keys:
             try:
                 key_pem = SecretBox(member_key).decrypt(sealed_key)
@@ -125,13 +126,13 @@ class ClusterCA:
         return str(self._certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)[0].value)
 
     def seal_key(self, member_key: bytes) -> bytes:
-        """Encrypt the CA key with the 32-byte member key (NaCl SecretBox), so that the replicated state can keep it."""
+        """Encrypt the CA key with the 32-byte member key (NaCl SecretBox), for storage in the replicated state."""
         return bytes(SecretBox(member_key).encrypt(self.key_pem.encode()))
 
     def certify(self, successor: ClusterCA) -> str:
-        """Return a certificate (PEM) for the key of the next CA, by which clients of this one accept its certificates.
+        """Cross-sign the next CA, so that clients that trust this CA accept its certificates. Return the PEM.
 
-        Both have the same name, so the certificate is self-issued, and does not count for this CA's path length.
+        Both CAs have the same name, so the certificate is self-issued and does not count against this CA's path length.
         """
         own = successor._certificate
         certificate = (
@@ -159,10 +160,10 @@ class ClusterCA:
         lifetime_s: float = CERTIFICATE_LIFETIME_S,
         any_clock: bool = False,
     ) -> str:
-        """Sign a node's request and return the certificate as PEM.
+        """Sign a node's certificate request, and return the certificate as PEM.
 
-        Only the public key is taken from the request. The names are `node_id` and this CA's cluster.
-        With `any_clock`, the validity begins in the known past, so that no error of a clock makes it begin too late.
+        Only the public key is taken from the request. The names are `node_id` and this CA's cluster. With `any_clock`,
+        the validity starts no later than a fixed date in the past, so that a wrong clock cannot make it start too late.
 
         Raises:
             CertificateInvalid: the node id or the request is invalid.
@@ -196,12 +197,12 @@ class ClusterCA:
 
 
 def make_key() -> str:
-    """A new private key for a node, as PEM."""
+    """Generate a private key for a node, and return it as PEM."""
     return dump_key(ec.generate_private_key(ec.SECP256R1()))
 
 
 def make_csr(key_pem: str, node_id: str) -> str:
-    """A certificate request for the key, as PEM."""
+    """Return a certificate signing request for the key, as PEM."""
     key = load_key(key_pem)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, node_id)])
     algorithm = None if isinstance(key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
@@ -210,7 +211,7 @@ def make_csr(key_pem: str, node_id: str) -> str:
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
-    """SHA-256 over the DER, in lowercase base32 without padding: 52 characters."""
+    """Return the SHA-256 of the certificate's DER encoding, as 52 characters of unpadded lowercase base32."""
     digest = hashlib.sha256(certificate.public_bytes(serialization.Encoding.DER)).digest()
     return base64.b32encode(digest).decode().rstrip("=").lower()
 
@@ -235,14 +236,14 @@ def load_key(pem: str) -> ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 
 
 def dump_key(key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> str:
-    """The private key as unencrypted PKCS #8 PEM."""
+    """Return the private key as unencrypted PKCS #8 PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     ).decode()
 
 
 def check_issued_by(leaf: x509.Certificate, ca: x509.Certificate, *, now_s: float) -> None:
-    """Check a leaf's signature by ``ca`` and the validity of both. Raises CertificateInvalid."""
+    """Check that ``ca`` signed the leaf, and that both are valid at `now_s`. Raises `CertificateInvalid`."""
     try:
         leaf.verify_directly_issued_by(ca)
     except (InvalidSignature, ValueError, TypeError) as error:

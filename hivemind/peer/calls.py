@@ -1,4 +1,4 @@
-"""The calling side: one connection to each peer carries many calls at once, which are answered in any order."""
+"""The client side of peer RPCs: one connection per peer multiplexes many calls, with responses in any order."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from runtime.peers.errors import ConnectionReset, PeerError, PeerRefusal, PeerUn
 
 
 class OutgoingCall:
-    """A call. `settled` is set once it has a result or an error."""
+    """One RPC to a peer. `settled` is set once it has a result or an error."""
 
     def __init__(self, service: str, request: Any, index: int = 0, *, token: bytes = b"") -> None:
         self.token = token
@@ -30,7 +30,7 @@ class OutgoingCall:
 
 
 class CallConnection:
-    """Dials a peer and carries calls until the connection is idle or lost. It is not reused after that."""
+    """A connection to one peer that carries RPCs until it is idle or lost. It is not reused after that."""
 
     def __init__(self, node_id: str, dialler: Dialler, config: PeerConfig) -> None:
         self.node_id = node_id
@@ -49,19 +49,22 @@ class CallConnection:
         self._last_id = 0
         self._users = 0
         self._awaits_peer = False
-        """Whether the peer has been silent since the last message that it must answer."""
+        """Whether the peer has sent nothing since the last message that needs a response."""
         self._activity_s = 0.0
         self._rest: trio.CancelScope | None = None
-        """The reader's wait, while the connection is not in use."""
+        """The cancel scope of the reader's wait while the connection is idle."""
         self._called = trio.Event()
 
     @property
     def _is_in_use(self) -> bool:
-        """Whether the peer is being watched. Otherwise no task wakes: a leader has such a connection to every node."""
+        """Whether a call or a response is outstanding, so that the peer's liveness must be monitored.
+
+        An unused connection wakes no tasks, which matters because a leader has a connection to every node.
+        """
         return self._users > 0 or self._awaits_peer
 
     async def call(self, call: OutgoingCall) -> Any:
-        """Send a request and wait for its answer. Cancelling this cancels the peer's handler too.
+        """Send a request and wait for its response. Cancellation also cancels the peer's handler.
 
         Raises:
             PeerUnreachable, PeerRefusal, FrameTooLarge
@@ -103,7 +106,7 @@ class CallConnection:
         return call.body
 
     async def run(self) -> None:
-        """Dial, and carry calls until the connection ends. Network errors are stored in `failure`, not raised."""
+        """Connect, and carry calls until the connection ends. Network errors are stored in `failure`, not raised."""
         failure: PeerError | None = None
         try:
             self._connection = await self._dialler.dial(self.node_id, "rpc")
@@ -124,8 +127,10 @@ class CallConnection:
             self._end(failure or PeerUnreachable(self.node_id, "the connection was lost", ambiguous=True))
 
     async def _carry(self, connection: Connection) -> None:
-        """Carry calls until the connection ends. Sets `failure` without a checkpoint in between, so that no new call
-        can use the ended connection."""
+        """Carry calls until the connection ends.
+
+        `failure` is then set before any checkpoint, so that no new call can use the closed connection.
+        """
         self._activity_s = trio.current_time()
         self.opened.set()
         async with trio.open_nursery() as nursery:
@@ -138,7 +143,7 @@ class CallConnection:
             nursery.cancel_scope.cancel()
 
     async def _read(self, connection: Connection) -> str:
-        """Handle responses, and return why this side ends the connection. Raises ConnectionLost."""
+        """Handle responses until this side closes the connection, and return the reason. Raises `ConnectionLost`."""
         silent_since_s = trio.current_time()
         while True:
             messages: list[Message] | None = None
@@ -163,7 +168,7 @@ class CallConnection:
                 return f"it has been silent for {self._config.rpc_silence_s:g} s"
 
     def _handle(self, messages: list[Message] | None) -> str:
-        """Handle received messages. Returns the reason for the end of the connection, or "" if it continues."""
+        """Handle received messages. Return the reason to close the connection, or "" to keep it open."""
         if messages is None:
             raise ConnectionLost("it closed the connection")
         for message in messages:
@@ -190,8 +195,10 @@ class CallConnection:
             scope.cancel()
 
     async def _ping(self, connection: Connection) -> None:
-        """Ping while the peer owes an answer, even if the call was given up: otherwise the next call would be the first
-        to notice that the connection is dead."""
+        """Ping the peer while a response is outstanding, even if the call was abandoned.
+
+        Otherwise the next call would be the first to notice that the connection is dead.
+        """
         while True:
             if not self._is_in_use:
                 self._called = trio.Event()
@@ -217,7 +224,9 @@ class CallConnection:
         self._outbox.close()
 
     def _lost(self, *, ambiguous: bool) -> PeerError:
-        """A new exception for each caller: a shared one would collect the tracebacks of all."""
+        """Return a fresh copy of the connection's error. A shared exception would accumulate all callers'
+        tracebacks.
+        """
         failure = self.failure
         if isinstance(failure, PeerUnreachable):
             return type(failure)(failure.node_id, failure.reason, ambiguous=ambiguous)
@@ -227,7 +236,7 @@ class CallConnection:
 
 
 class CallPool:
-    """At most one connection for calls to each peer. The next call replaces one that was lost or idle."""
+    """Keeps at most one RPC connection per peer. A lost or idle connection is replaced by the next call."""
 
     def __init__(self, dialler: Dialler, config: PeerConfig, nursery: trio.Nursery) -> None:
         self._dialler = dialler
@@ -241,7 +250,7 @@ class CallPool:
         return len(self._connections)
 
     async def call(self, node_id: str, call: OutgoingCall) -> Any:
-        """As :meth:`CallConnection.call`. Waits while `max_calls_per_peer` calls to this peer are in flight."""
+        """Call a peer, like :meth:`CallConnection.call`. Waits while `max_calls_per_peer` calls are in flight to it."""
         slots = self._slots.get(node_id)
         if slots is None:
             slots = self._slots[node_id] = trio.Semaphore(self._config.max_calls_per_peer)

@@ -1,4 +1,4 @@
-"""`PeerChannel`: calls, links and streams between this node and its peers."""
+"""Defines `PeerChannel`, the node-to-node transport for RPCs, message queues and byte streams over mutual TLS."""
 
 from __future__ import annotations
 
@@ -36,10 +36,11 @@ _CLOSE_TIMEOUT_S = 2.0
 
 
 class PeerChannel:
-    """Calls, links and streams between this node and its peers.
+    """The transport between this node and its peers: calls (RPCs), links (one-way message queues) and streams.
 
-    Register services, and then `run` it. A service cannot be replaced. `resolve` returns a node's current address, or
-    None while it is unknown. With `claim`, peers can tell this daemon from a clone of its node.
+    Register services first, and then call `run`. A registered service cannot be replaced. `resolve` returns a node's
+    current address, or None while it is unknown. `claim` identifies this run of the daemon, so that peers can tell it
+    from a clone of its node.
     """
 
     def __init__(
@@ -76,96 +77,105 @@ class PeerChannel:
 
     @property
     def removal_notices(self) -> RemovalNotices:
-        """How the members answer this node's hellos."""
+        """Tracks whether the members reject this node's handshakes because it was removed."""
         return self._dialler.removal_notices
 
     @property
     def address(self) -> tuple[str, int]:
-        """The address on which the channel listens. RuntimeError before `run` has started."""
+        """The address on which the channel listens. Raises RuntimeError before `run` has started."""
         if self._address is None:
             raise RuntimeError("the peer channel does not run yet")
         return self._address
 
     def serve(self, service: str, handler: CallHandler) -> None:
-        """Answer calls of the service with `handler(peer_node_id, body)`, which may raise PeerRefusal."""
+        """Register `handler(peer_node_id, body)` for calls to the service. It may raise `PeerRefusal`."""
         self._services.add_call(service, handler)
 
     def serve_stream(self, service: str, handler: StreamHandler) -> None:
-        """Serve streams with `handler(peer_node_id, request, stream)`. Its return ends this side's direction.
+        """Register `handler(peer_node_id, request, stream)` for streams to the service.
 
-        A handler notices only in `send` and `receive` that the peer has left. One that can be idle for long should
-        therefore keep a `receive` waiting.
+        This side stops sending when the handler returns. A handler notices that the peer has disconnected only in
+        `send` and `receive`, so one that can be idle for long should keep a `receive` pending.
         """
         self._services.add_stream(service, handler)
 
     def serve_join(self, handler: JoinHandler) -> None:
-        """Answer joining nodes, which have no certificate, with `handler(address, request)`.
+        """Register `handler(address, request)` for join requests, which come from nodes without a certificate.
 
         The request is `{"node_id", "secret", "csr_pem", "body"}`. The handler must check each field.
         """
         self._services.join = handler
 
     def serve_vouch(self, handler: JoinHandler) -> None:
-        """Answer nodes without a certificate that ask for a proof of the shared secret (see `vouch`)."""
+        """Register the handler that proves knowledge of the shared secret to nodes without a certificate (see
+        `vouch`).
+        """
         self._services.vouch = handler
 
     def on_contact(self, handler: Callable[[str], None]) -> None:
-        """Call `handler` with the id of each node that connects to this one, or to which a link is up. It must not
-        raise."""
+        """Call `handler` with the id of each node that connects to this one, or to which a link comes up.
+
+        The handler must not raise.
+        """
         self._services.contact = handler
 
     def refuse_removed(self, why_removed: Callable[[str], str | None]) -> None:
-        """Refuse new connections and all calls of removed nodes. Their open links stay, since they may still vote.
+        """Reject all calls and new connections from removed nodes. Their open links stay, since they may still vote.
 
-        `why_removed` returns the reason for a node id, or None for a member.
+        `why_removed` returns the rejection message for a node id, or None for a member.
         """
         self._services.why_removed = why_removed
 
     def refuse_duplicates(self, check: ClaimCheck, found: Callable[[str, str], None]) -> None:
-        """Await `check(node_id, claim, ip_address)` for each hello of a daemon, and send the refusal that it returns.
+        """Register the check that rejects cloned nodes during the handshake.
 
-        `found(node_id, message)` is called when a daemon has confirmed that it was refused as a duplicate.
+        `check(node_id, claim, ip_address)` is awaited for each daemon's hello, and any rejection that it returns is
+        sent. `found(node_id, message)` is called when a daemon acknowledges that it was rejected as a duplicate.
         """
         self._services.check_claim, self._services.duplicate_found = check, found
 
     async def wait_duplicated(self) -> str:
-        """Wait until a peer refuses this daemon as a duplicate, and return its message."""
+        """Wait until a peer rejects this daemon as a duplicate, and return the peer's message."""
         await self._dialler.duplicated.wait()
         return self._dialler.duplicate_fact
 
     def follow_callers(self, wait_for_index: Callable[[int], Awaitable[None]]) -> None:
-        """Await `wait_for_index` before the handler of each call or stream that carries its caller's log index."""
+        """Make handlers wait until this node has caught up with the caller's Raft log.
+
+        `wait_for_index` is awaited before the handler of each call or stream that carries the caller's log index.
+        """
         self._services.wait_for_index = wait_for_index
 
     def listen(self, receiver: LinkReceiver) -> None:
-        """Pass the events and messages of links to the receiver. Call this before `run`."""
+        """Deliver the events and messages of all links to `receiver`. Call this before `run`."""
         self._services.receiver = receiver
 
     def connect(self, node_id: str) -> None:
-        """Keep a link to the node, which reconnects whenever it is lost."""
+        """Open a link to the node, and reconnect it whenever it is lost."""
         if node_id == self.node_id:
             raise ValueError("a node keeps no link to itself")
         self._links.connect(node_id)
 
     def disconnect(self, node_id: str) -> None:
-        """End the link to the node."""
+        """Close the link to the node."""
         self._links.disconnect(node_id)
 
     def send(self, node_id: str, body: Any) -> bool:
-        """Send on the link without blocking. False if the link is down or its queue is full."""
+        """Queue a message on the link without blocking. Return False if the link is down or its queue is full."""
         return self._links.send(node_id, body)
 
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int = 0) -> Any:
-        """Call a service at another node, or at this one. Another node first waits for the log index `index`.
+        """Call a service on another node or on this one, and return its response.
 
-        A call with an `index`, which every node operation has, survives connection resets. The other calls, such as
-        forwarded writes and probes, are frequent and are repeated by their callers.
+        A remote node first waits until it has applied the log up to `index`. Calls with an `index`, which include all
+        node operations, survive connection resets. Other calls, such as forwarded writes and probes, are frequent and
+        are retried by their callers.
 
         Raises:
-            PeerUnreachable: no connection, or it was lost. If `ambiguous`, the call may have been handled.
-            PeerTimeout: no answer within `timeout_s`.
-            PeerRefusal: the handler refused.
-            FrameTooLarge: the body is over the frame limit.
+            PeerUnreachable: the connection failed or was lost. If `ambiguous`, the call may have been handled.
+            PeerTimeout: there was no response within `timeout_s`.
+            PeerRefusal: the handler rejected the call.
+            FrameTooLarge: the body exceeds the frame limit.
         """
         self._counters.calls += 1
         call = OutgoingCall(service, body, index)
@@ -179,14 +189,14 @@ class PeerChannel:
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
 
     async def call_at(self, address: tuple[str, int], node_id: str, service: str, *, timeout_s: float) -> Any:
-        """As `call` without a body, but to a given address, on a connection of its own, and without a claim."""
+        """Call a service at an explicit address, over a dedicated connection, without a body or a `claim`."""
         return await call_at(self._trust, node_id, address, service, None, timeout_s=timeout_s)
 
     @asynccontextmanager
     async def open_stream(
         self, node_id: str, service: str, request: Any, *, index: int = 0
     ) -> AsyncIterator[PeerStream]:
-        """Open a stream to a service at another node, or at this one. It is closed at the end of the block.
+        """Open a stream to a service on another node or on this one. The stream is closed at the end of the block.
 
         Raises:
             PeerUnreachable: no connection.
@@ -214,20 +224,22 @@ class PeerChannel:
             self._open_streams -= 1
 
     def use(self, identity: Identity) -> None:
-        """Use a renewed identity of this node for new connections. Open ones continue."""
+        """Switch to a renewed identity for new connections. Open connections are not affected."""
         self._trust.use(identity)
         log.info("identity_changed", not_after=identity.certificate.not_valid_after_utc.isoformat())
 
     def metrics(self) -> PeerMetrics:
-        """The current metrics."""
+        """Return a snapshot of the channel's metrics."""
         self._counters.open_outbound = (
             self._open_streams + self._links.open_count + (self._calls.open_count if self._calls else 0)
         )
         return self._counters.snapshot()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Listen and serve until cancelled or closed. Reports `started` once it listens. Raises OSError if the address
-        cannot be bound."""
+        """Listen and serve until cancelled or closed.
+
+        Calls `task_status.started` once it is listening. Raises OSError if the address cannot be bound.
+        """
         host, port = self._bind
         # With "::" trio listens only on IPv6. Without a host it listens on all addresses of both families.
         listeners = await trio.open_tcp_listeners(port, host=None if host == "::" else host)

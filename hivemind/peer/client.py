@@ -1,4 +1,4 @@
-"""Dials a peer: TCP, TLS and hello, within one deadline."""
+"""Connects to a peer node: TCP, TLS and the hello handshake, all within one deadline."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ class Dialler:
     """Opens connections to peers. `resolve` returns a node's current address, or None if it is unknown.
 
     Attributes:
-        duplicated: set once a peer has refused the `claim` as a duplicate; `duplicate_fact` then has its message.
+        duplicated: set once a peer has rejected this daemon as a clone of its node. `duplicate_fact` then has the
+            peer's message.
     """
 
     def __init__(
@@ -50,10 +51,11 @@ class Dialler:
         self._counters = counters
 
     async def dial(self, node_id: str, kind: Kind, service: str = "") -> Connection:
-        """Open a connection of `kind`.
+        """Open a connection of the given `kind` to a node, and complete the handshake.
 
         Raises:
-            PeerUnreachable: also its subclasses PeerUntrusted and PeerIncompatible. Never ambiguous.
+            PeerUnreachable: including its subclasses `PeerUntrusted` and `PeerIncompatible`. It is never `ambiguous`,
+                since no request was sent.
             PeerRefusal: the peer does not have the service.
         """
         address = self._resolve(node_id)
@@ -119,7 +121,10 @@ class Dialler:
 
 
 async def greet(trust: Trust, node_id: str, address: tuple[str, int], claim: Claim) -> None:
-    """Return if the node at `address` accepts the daemon of `claim`. Raises PeerUnreachable, such as NameInUse."""
+    """Perform a handshake with the node at `address` to check that it accepts the daemon identified by `claim`.
+
+    Raises `PeerUnreachable`, or a subclass such as `NameInUse`, if it does not.
+    """
     connection = await Dialler(trust, lambda _: address, PeerConfig(), Counters(), claim).dial(node_id, "rpc")
     await connection.aclose()
 
@@ -127,7 +132,7 @@ async def greet(trust: Trust, node_id: str, address: tuple[str, int], claim: Cla
 async def call_once(
     identity: Identity, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
 ) -> Any:
-    """Call a service as `identity`, on a connection of its own, for programs that run no peer channel.
+    """Make one call as `identity` over a dedicated connection. This is for programs that run no peer channel.
 
     Raises:
         PeerUnreachable, PeerTimeout, PeerRefusal
@@ -138,7 +143,7 @@ async def call_once(
 async def call_at(
     trust: Trust, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
 ) -> Any:
-    """As `call_once`, with the TLS contexts of `trust`."""
+    """Make one call over a dedicated connection, like `call_once`, but with the TLS contexts of `trust`."""
     dialler = Dialler(trust, lambda _: address, PeerConfig(), Counters())
     with trio.move_on_after(timeout_s):
         connection = await dialler.dial(node_id, "rpc")
@@ -165,7 +170,7 @@ async def connect_tcp(node_id: str, address: tuple[str, int]) -> trio.SocketStre
     try:
         stream = await trio.open_tcp_stream(host, port)
     except OSError as error:
-        # A name may have several addresses, and each attempt its error.
+        # A host name may resolve to several addresses, and each attempt has its own error.
         cause = error.__cause__.exceptions[0] if isinstance(error.__cause__, ExceptionGroup) else error.__cause__
         cause = cause if isinstance(cause, OSError) else error
         # Trio puts the address into `strerror` of a refused connection.

@@ -1,4 +1,4 @@
-"""The peer channel's settings."""
+"""Settings of the peer channel, the node-to-node transport."""
 
 from __future__ import annotations
 
@@ -10,38 +10,41 @@ class PeerConfig(msgspec.Struct, frozen=True):
 
     max_frame_bytes: int = 8 * 1024 * 1024
     max_stranger_frame_bytes: int = 64 * 1024
-    """The limit before a hello is answered, and for joining nodes. Enough for a certificate request and vitals."""
+    """The frame limit before the handshake completes, and for joining nodes.
+
+    It is large enough for a certificate request and node metrics.
+    """
     handshake_timeout_s: float = 5.0
-    """For the TLS handshake, and again for the hello."""
+    """Timeout for the TLS handshake, and separately for the hello exchange."""
     max_handshakes: int = 256
-    """How many connections may be without a hello. Each uses about 60 KiB."""
+    """Maximum number of connections with an unfinished handshake. Each uses about 60 KiB."""
     max_handshakes_per_address: int = 64
     max_streams_per_address: int = 4096
     join_timeout_s: float = 30.0
     accept_backoff_s: float = 0.1
     connect_timeout_s: float = 3.0
-    """For TCP, TLS and the hello together."""
+    """Timeout for TCP, TLS and the hello exchange together."""
     max_dials_per_peer: int = 16
     """How many streams may be connecting to one peer at once. Well below max_handshakes_per_address."""
     rpc_idle_s: float = 60.0
-    """The calling side closes a connection for calls after this time without one."""
+    """The client closes an RPC connection after this time without a call."""
     rpc_server_idle_s: float = 150.0
-    """The accepting side's limit. Longer than rpc_idle_s, so that no call is sent on a connection that it closes."""
+    """The server's idle timeout. It exceeds `rpc_idle_s`, so that no call is sent on a connection that is closing."""
     max_calls_per_peer: int = 1024
     max_handlers_per_connection: int = 128
     ping_interval_s: float = 0.8
     link_silence_s: float = 2.4
-    """A link is down after this time without a message. Three ping intervals: two answers may be lost."""
+    """A link is down after this time without a message. It is three ping intervals, so two responses may be lost."""
     rpc_silence_s: float = 5.0
-    """As link_silence_s, for calls. Longer, because callers have timeouts of their own."""
+    """Like `link_silence_s`, for RPC connections. It is longer, because callers have their own timeouts."""
     resume_s: float = 4.0
-    """How long a resumable call waits for its caller after a lost connection. Longer than connect_timeout_s."""
+    """How long a resumable call waits for its caller to reconnect. Longer than `connect_timeout_s`."""
     redial_min_s: float = 0.1
     redial_max_s: float = 2.0
     link_queue_frames: int = 16_384
     link_queue_bytes: int = 32 * 1024 * 1024
     rpc_queue_bytes: int = 1024 * 1024
-    """The limit of queued frames on a connection for calls. Callers and handlers wait while it is exceeded."""
+    """Size limit of an RPC connection's send queue. Callers and handlers wait while it is exceeded."""
     batch_bytes: int = 256 * 1024
     """How many bytes of queued frames are encrypted at once."""
     stream_chunk_bytes: int = 1024 * 1024
@@ -49,7 +52,7 @@ class PeerConfig(msgspec.Struct, frozen=True):
     """How long a served stream waits for the other side to close, after its handler has returned."""
 
     def validate(self) -> None:
-        """Raises ValueError that names the settings that contradict each other."""
+        """Raise ValueError, naming the settings, if any of them contradict each other."""
         if self.max_stranger_frame_bytes > self.max_frame_bytes:
             raise ValueError("max_stranger_frame_bytes is over max_frame_bytes")
         if self.link_queue_bytes < self.max_frame_bytes:
@@ -63,6 +66,10 @@ class PeerConfig(msgspec.Struct, frozen=True):
 
     @property
     def unused_ping_interval_s(self) -> float:
-        """The ping interval of a link without messages. Each node has such links to the voters that do not lead, and a
-        voter answers all their pings. The accepting side, in every version, waits four times `link_silence_s`."""
+        """The ping interval of an idle link.
+
+        It is longer than the normal interval, because every node has idle links to the voters that are not the leader,
+        and each voter must respond to all of their pings. In every version, the server waits four times
+        `link_silence_s`.
+        """
         return 2 * self.link_silence_s

@@ -1,4 +1,4 @@
-"""Sends and receives messages over one TLS connection."""
+"""Sends and receives peer protocol messages over one TLS connection."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LEFT_LOOK_S = 3.0
 
 
 class ConnectionLost(Exception):
-    """The connection broke, or the peer sent an invalid frame. The text says which."""
+    """The connection broke, or the peer sent an invalid frame. The message says which."""
 
     def __init__(self, reason: str, *, untrusted: bool = False) -> None:
         super().__init__(reason)
@@ -37,20 +37,20 @@ class Connection:
         self._received: deque[memoryview] = deque()
 
     def allow(self, max_frame_bytes: int) -> None:
-        """Set the frame limit of both directions. It is raised once the peer is authenticated."""
+        """Set the maximum frame size for both directions. The limit is increased once the peer is authenticated."""
         self._decoder.max_frame_bytes = max_frame_bytes
 
     def peer_certificate_der(self) -> bytes | None:
-        """The peer's certificate. It is verified by the cluster's CA, except when this node is joining."""
+        """Return the peer's certificate. It was verified against the cluster's CA, unless this node is joining."""
         return self.stream.certificate_der()
 
     def encode(self, message: Message) -> bytes:
-        """The message as a frame. Raises FrameTooLarge, or TypeError for a body of other types than msgpack's."""
+        """Encode the message as a frame. Raises `FrameTooLarge`, or TypeError if msgpack cannot encode the body."""
         self._counters.frames_out += 1
         return encode_frame(message, self._decoder.max_frame_bytes)
 
     async def send(self, message: Message) -> None:
-        """Encode and send. Raises ConnectionLost."""
+        """Encode and send a message. Raises `ConnectionLost`."""
         await self.send_bytes(self.encode(message))
 
     async def send_bytes(self, frames: bytes) -> None:
@@ -62,7 +62,10 @@ class Connection:
         self._counters.bytes_out += len(frames)
 
     def sending(self, data: Bytes) -> Steps[None]:
-        """Send a `Data`, in a thread. Meanwhile, no other task may use this connection. Raises ConnectionLost."""
+        """Return the steps that send a `Data` message from a worker thread. Raises `ConnectionLost`.
+
+        No other task may use this connection in the meantime.
+        """
         head = data_head(len(data))
         try:
             yield from self.stream.sending(data, head)
@@ -72,9 +75,9 @@ class Connection:
         self._counters.bytes_out += len(head) + len(data)
 
     def send_now(self, frame: bytes) -> bool:
-        """Send an encoded frame without waiting. Does nothing and returns False if earlier data is still unsent.
+        """Send an encoded frame without waiting. If earlier data is still unsent, do nothing and return False.
 
-        A part of the frame may remain unsent: see `has_unsent`. Raises ConnectionLost.
+        Part of the frame may remain unsent: see `has_unsent`. Raises `ConnectionLost`.
         """
         try:
             sent = self.stream.send_now(frame)
@@ -85,11 +88,11 @@ class Connection:
 
     @property
     def has_unsent(self) -> bool:
-        """Whether data waits for the next `send_bytes`, which may itself be called with b""."""
+        """Whether buffered data is waiting for the next `send_bytes`, which can be called with b"" to flush it."""
         return self.stream.has_unsent
 
     async def receive(self) -> Message | None:
-        """The next message; None at the end. Raises ConnectionLost, also for invalid data."""
+        """Return the next message, or None at the end of the stream. Raises `ConnectionLost`, also for invalid data."""
         while not self._received:
             batch = await self._receive_payloads()
             if batch is None:
@@ -98,7 +101,10 @@ class Connection:
         return self._decode(self._received.popleft())
 
     def receiving(self) -> Steps[Message | None]:
-        """As `receive`, in a thread. Meanwhile, no other task may use this connection."""
+        """Return the steps that receive a message in a worker thread, like `receive`.
+
+        No other task may use this connection in the meantime.
+        """
         while not self._received:
             try:
                 data = yield from self.stream.receiving(self._decoder.missing_bytes)
@@ -111,16 +117,18 @@ class Connection:
         return self._decode(self._received.popleft())
 
     async def left(self) -> None:
-        """Returns some seconds after the other side has closed the connection, also while data from it is unread."""
+        """Wait until the peer has closed the connection, even if some of its data is unread. Polls every few
+        seconds.
+        """
         poll = select.poll()
         poll.register(self.stream.transport_stream.socket, select.POLLRDHUP)
         while not poll.poll(0):  # noqa: ASYNC110 (trio waits only for data, of which there is some)
             await trio.sleep(LEFT_LOOK_S)
 
     async def receive_batch(self) -> list[Message] | None:
-        """All messages that one read completes; None at the end. Raises ConnectionLost.
+        """Read once, and return the completed messages, or None at the end of the stream. Raises `ConnectionLost`.
 
-        The list is empty if only a part of a message arrived, which still shows that the peer is alive.
+        The list is empty if only part of a message arrived, which still shows that the peer is alive.
         """
         payloads = list(self._received) or await self._receive_payloads()
         self._received.clear()
@@ -134,7 +142,7 @@ class Connection:
         return self._payloads(data)
 
     def _payloads(self, data: bytes) -> list[memoryview] | None:
-        """The payloads that received data completes; None at the end."""
+        """Feed `data` to the frame decoder, and return the completed payloads, or None at the end of the stream."""
         if not data:
             if self._decoder.buffered_bytes:
                 raise ConnectionLost("the connection was closed in the middle of a frame")
@@ -153,11 +161,14 @@ class Connection:
             raise ConnectionLost(f"it sent invalid data: {error}") from error
 
     def discard_unsent(self) -> None:
-        """Let `aclose` reset the connection, instead of sending what the other side has not taken yet."""
+        """Make `aclose` reset the connection instead of sending the data that the peer has not read yet."""
         self.stream.transport_stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     async def aclose(self) -> None:
-        """Close at once. The kernel still sends what it has, and streams end by a message of their own."""
+        """Close the connection without a TLS shutdown.
+
+        The kernel still sends its buffered data, and streams signal their end with a message of their own.
+        """
         await trio.aclose_forcefully(self.stream)
 
 

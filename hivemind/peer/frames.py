@@ -1,4 +1,4 @@
-"""Frames: a 4-byte big-endian length, then that many bytes of msgpack. Pure."""
+"""Framing for the peer protocol: a 4-byte big-endian length, then that many bytes of msgpack. Does no I/O."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class FrameError(Exception):
 
 
 def pack_frame(payload: bytes) -> bytes:
-    """The payload as a frame."""
+    """Return the payload with its length prefix."""
     return _LENGTH.pack(len(payload)) + payload
 
 
@@ -26,19 +26,19 @@ class FrameDecoder:
 
     @property
     def buffered_bytes(self) -> int:
-        """The buffered length of an incomplete frame."""
+        """The number of buffered bytes of the current incomplete frame."""
         return len(self._buffer)
 
     @property
     def missing_bytes(self) -> int:
-        """How many bytes the incomplete frame lacks, as far as is known; 1 if there is none."""
+        """The number of bytes known to be missing from the current frame, or 1 if no frame has started."""
         buffered = len(self._buffer)
         if buffered < _LENGTH.size:
             return _LENGTH.size - buffered if buffered else 1
         return int(_LENGTH.unpack_from(self._buffer)[0]) + _LENGTH.size - buffered
 
     def feed(self, data: bytes | bytearray) -> list[memoryview]:
-        """Add received bytes and return the payloads that are complete now, without a copy.
+        """Add received bytes, and return the payloads that are now complete, without copying them.
 
         Raises:
             FrameError: the length of a frame is 0 or over the limit.

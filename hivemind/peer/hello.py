@@ -1,6 +1,7 @@
-"""The checks that both sides make when a connection begins: protocol version, cluster and node. Pure.
+"""Validates the hello handshake that opens each peer connection: protocol version, cluster and node id.
 
-Each side names its lowest and highest protocol version. The highest version that both support is used.
+Each side states its lowest and highest protocol version, and the highest version that both support is used. This module
+does no I/O.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ MAX_VERSION = 1
 
 
 class LocalNode(msgspec.Struct, frozen=True):
-    """This node's names and protocol versions, which it sends to its peers."""
+    """This node's ids and protocol versions, which it sends to peers in the handshake."""
 
     node_id: str
     cluster_id: str
@@ -32,9 +33,9 @@ class LocalNode(msgspec.Struct, frozen=True):
 
 
 def answer_hello(hello: Hello, certificate: CertificateName | None, us: LocalNode) -> Welcome | Refused:
-    """The accepting side's answer to a hello.
+    """Validate a client's hello, and return the server's response.
 
-    `certificate` has the names of the client's verified certificate; None if the client has none.
+    `certificate` has the names in the client's verified certificate, or is None if the client has none.
     """
     version = min(hello.max_version, us.max_version)
     if version < max(hello.min_version, us.min_version):
@@ -54,10 +55,10 @@ def answer_hello(hello: Hello, certificate: CertificateName | None, us: LocalNod
 
 
 def check_welcome(welcome: Welcome, certificate: CertificateName, node_id: str, us: LocalNode) -> None:
-    """Check, at the dialling side, that the node `node_id` of this cluster answered.
+    """Check on the client side that the response came from node `node_id` of this cluster.
 
     Raises:
-        PeerUntrusted: another node answered, or a node of another cluster.
+        PeerUntrusted: a different node responded, or a node of another cluster.
         PeerIncompatible: the peer chose a protocol version that this node does not support.
     """
     theirs = CertificateName(cluster_id=welcome.cluster_id, node_id=welcome.node_id)
@@ -71,7 +72,7 @@ def check_welcome(welcome: Welcome, certificate: CertificateName, node_id: str, 
 
 
 def refusal_error(node_id: str, refused: Refused) -> PeerUnreachable | PeerRefusal:
-    """The error for a peer that refused the hello."""
+    """Convert a peer's rejection of the hello into the matching exception."""
     if refused.code in (DUPLICATE, NAME_IN_USE):
         return (NodeDuplicated if refused.code == DUPLICATE else NameInUse)(node_id, refused.message)
     reason = f"it refused us: {refused.message}"

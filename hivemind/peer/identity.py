@@ -1,4 +1,4 @@
-"""A node's identity: its names, key and certificate, and the keys that all members share.
+"""A node's identity: its ids, private key and certificate, and the keys that all members share.
 
 It is one file, `<data-dir>/identity/identity.json`, because key and certificate must change together.
 """
@@ -25,7 +25,7 @@ _NO_CHECK_TIME = 0x200000
 
 
 class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A node's identity. Its `repr` shows no key."""
+    """A node's ids, private key and certificate, and the cluster's shared keys. Its `repr` shows no key."""
 
     node_id: str
     cluster_id: str
@@ -34,15 +34,18 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     ca_pems: tuple[str, ...]
     """The trusted CA certificates: one, or two while the CA is being rotated."""
     member_key: bytes
-    """32 bytes. Decrypts the secrets in the replicated state."""
+    """The 32-byte key, shared by all members, that decrypts the secrets in the replicated state."""
     keyring: bytes
     """The gossip keyring, as `membership` encodes it."""
     other_member_keys: tuple[bytes, ...] = ()
-    """Member keys of before, which decrypt older backups, and those that are about to be used."""
+    """Previous member keys, which decrypt older backups, and upcoming keys that are not in use yet."""
     ca_step: int = 0
-    """The `Cluster.ca_step` that `ca_pems` and the certificate are of. A replica that is behind has a lower one."""
+    """The CA rotation step (`Cluster.ca_step`) that `ca_pems` and the certificate belong to.
+
+    A lagging copy of the cluster state may show a lower step.
+    """
     earlier_fingerprints: tuple[str, ...] = ()
-    """Of the CAs that it has trusted before. The join token in its settings may name one."""
+    """Fingerprints of previously trusted CAs. The join token in the node's settings may name one of them."""
 
     def __repr__(self) -> str:
         return f"Identity(node_id={self.node_id!r}, cluster_id={self.cluster_id!r})"
@@ -57,10 +60,10 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return load_certificate(self.certificate_pem)
 
     def check(self) -> None:
-        """Check that the parts belong together. Does not check whether the certificate has expired.
+        """Check that the key, the certificate and the ids are consistent. Does not check for expiry.
 
         Raises:
-            IdentityBroken: the text names the part that is wrong.
+            IdentityBroken: the message says which of them is wrong.
         """
         try:
             certificate = self.certificate
@@ -88,13 +91,13 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
         Raises:
             IdentityMissing: the file is missing.
-            IdentityBroken: the file cannot be read, or its parts do not belong together.
+            IdentityBroken: the file cannot be read, or its contents are inconsistent.
         """
         return cls._read(data_dir / FOLDER / FILE)
 
     @classmethod
     def load_copy(cls, folder: Path) -> Identity:
-        """As `load`, for a data-dir or a copy of its folder `identity`, whatever the copy's name is."""
+        """Like `load`, but `folder` may be a data directory or a copy of its `identity` folder under any name."""
         copy = folder / FILE
         return cls._read(copy) if copy.exists() and not (folder / FOLDER).exists() else cls.load(folder)
 
@@ -128,7 +131,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return self.certificate.not_valid_before_utc.timestamp()
 
     def renew_due(self, now_s: float) -> bool:
-        """Whether at least two thirds of the certificate's lifetime are over. A backdated start does not count."""
+        """Return whether two thirds of the certificate's lifetime have passed. Backdating does not count as
+        lifetime.
+        """
         start_s, end_s = self.valid_from_s, self.certificate.not_valid_after_utc.timestamp()
         return now_s >= end_s - min(end_s - start_s, CERTIFICATE_LIFETIME_S) / 3
 
@@ -141,14 +146,14 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return now_s > self.certificate.not_valid_after_utc.timestamp()
 
     def server_context(self) -> ssl.SSLContext:
-        """The TLS context for accepting connections. Clients without a certificate are accepted, but can only join."""
+        """Return the server's TLS context. Clients without a certificate are accepted, but can only join."""
         context = self._context(ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = ssl.CERT_OPTIONAL
         context.num_tickets = 0
         return context
 
     def client_context(self) -> ssl.SSLContext:
-        """The TLS context for dialling. :mod:`hivemind.peer.hello` checks the names after the handshake."""
+        """Return the client's TLS context. :mod:`hivemind.peer.hello` checks the names after the TLS handshake."""
         context = self._context(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED
@@ -157,8 +162,8 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def _context(self, protocol: int) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        # A handshake takes a third of the CPU that it takes with the default, which makes keys for several curves.
-        # Debian 12's Python cannot select this curve. Its default includes it, so both kinds of nodes agree.
+        # With this curve, a handshake takes a third of the CPU time of the default, which generates keys for several
+        # curves. Debian 12's Python cannot select it, but includes it in its default, so both kinds of nodes agree.
         with suppress(ssl.SSLError):
             context.set_ecdh_curve("X25519")
         # `Trust.check_peer` checks the dates.

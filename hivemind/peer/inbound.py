@@ -1,4 +1,4 @@
-"""The accepting side of calls, links and streams, once a connection's hello is done."""
+"""The server side of peer RPCs, message links and streams, after a connection's handshake has completed."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ log = structlog.get_logger()
 
 
 class InboundCalls:
-    """Serves the calls on one connection. Handlers run concurrently, up to a limit."""
+    """Serves the RPCs on one connection. Handlers run concurrently, up to a limit."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class InboundCalls:
         self._config = config
         self._counters = counters
         self._running: dict[int, tuple[trio.CancelScope, bytes]] = {}
-        """The scope and the token of each call, by its ID."""
+        """The cancel scope and the resumption token of each running call, by call ID."""
         self._slots = trio.Semaphore(config.max_handlers_per_connection)
         self._outbox = Outbox(
             max_frames=4 * config.max_calls_per_peer,
@@ -58,7 +58,7 @@ class InboundCalls:
         )
 
     async def run(self) -> None:
-        """Serve until the peer closes. Raises ConnectionLost."""
+        """Serve calls until the peer closes the connection. Raises `ConnectionLost`."""
         lost: ConnectionLost | None = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write, nursery.cancel_scope)
@@ -80,7 +80,7 @@ class InboundCalls:
             if messages is None:
                 return
             if not messages and not len(self._outbox):
-                # A part of a large request arrived. The caller's ping waits behind it, so send its answer now.
+                # Part of a large request arrived. The caller's ping is queued behind it, so send the pong now.
                 self._outbox.offer(self._connection.encode(Pong()))
             for message in messages:
                 await self._dispatch(message, nursery)
@@ -119,7 +119,7 @@ class InboundCalls:
 
     async def _answer(self, request: Request) -> bytes:
         self._counters.calls_served += 1
-        # The hello was checked, too, but connections outlast a removal, and would serve the keys that follow it.
+        # Check on every call: a connection outlives its node's removal, and would otherwise serve keys issued after it.
         if (reason := self._services.why_removed(self._peer)) is not None:
             return self._connection.encode(Failure(request.id, REMOVED, reason))
         try:
@@ -146,7 +146,7 @@ class InboundCalls:
 
 
 class InboundLinks:
-    """Receives the messages of links. Each peer has one link; a newer one replaces it."""
+    """Receives messages on incoming links (one-way queues). A peer's new link replaces its previous one."""
 
     def __init__(self, services: Services, config: PeerConfig) -> None:
         self._services = services
@@ -154,7 +154,9 @@ class InboundLinks:
         self._scopes: dict[str, trio.CancelScope] = {}
 
     async def run(self, connection: Connection, peer: str, receiver: LinkReceiver) -> None:
-        """Pass messages to the receiver until the link ends. Closes a silent link. Raises ConnectionLost."""
+        """Deliver messages to `receiver` until the link closes or stays silent for too long. Raises
+        `ConnectionLost`.
+        """
         older = self._scopes.get(peer)
         if older is not None:
             older.cancel()
@@ -185,7 +187,7 @@ class InboundLinks:
 
     @staticmethod
     def _deliver(messages: list[Message], peer: str, receiver: LinkReceiver) -> bool:
-        """Pass messages to the receiver. Returns whether one of them was a ping. Raises ConnectionLost."""
+        """Deliver messages to `receiver`, and return whether one of them was a ping. Raises `ConnectionLost`."""
         pinged = False
         for message in messages:
             match message:
@@ -201,7 +203,7 @@ class InboundLinks:
 
 
 async def serve_stream(connection: Connection, peer: str, services: Services, config: PeerConfig) -> None:
-    """Run a stream's handler on its connection. Raises ConnectionLost if no request arrives."""
+    """Read a stream's request from the connection, and run its handler. Raises `ConnectionLost` if none arrives."""
     request = None
     with trio.move_on_after(config.handshake_timeout_s):
         request = await connection.receive()

@@ -1,4 +1,4 @@
-"""The joining side: how a node without an identity finds a cluster and asks it for a certificate."""
+"""The client side of the join protocol: a node without a certificate contacts a member and requests one."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from runtime.peers.errors import (
 
 
 class Met(Struct, frozen=True):
-    """The names and the certificate with which a node answered a stranger. Nothing of it is verified."""
+    """The ids and certificate that a node presented to an unauthenticated client. None of it is verified."""
 
     node_id: str
     cluster_id: str
@@ -44,10 +44,10 @@ class Met(Struct, frozen=True):
 
 
 async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | None = None) -> Met:
-    """Ask which node answers at `address`. The answer is not verified.
+    """Ask the node at `address` for its node id, cluster id and certificate. The response is not verified.
 
     Raises:
-        PeerUnreachable: no node answers there within `connect_timeout_s`.
+        PeerUnreachable: no node responds there within `connect_timeout_s`.
     """
     config = config or PeerConfig()
     where = f"{address[0]}:{address[1]}"
@@ -68,13 +68,13 @@ async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | N
 async def request_vouch(
     address: tuple[str, int], join_secret: str, *, node_id: str, config: PeerConfig | None = None
 ) -> tuple[Vouch, JoinToken | None]:
-    """Ask the node at `address` to prove that it has the secret, too. Does not send the secret.
+    """Challenge the node at `address` to prove that it knows the join secret, without sending the secret.
 
-    Returns its answer and the token of its CA; None in place of the token if its secret is another one.
+    Return its response and a join token for its CA. The token is None if the node has a different secret.
 
     Raises:
-        PeerUnreachable: no valid answer within `connect_timeout_s`.
-        PeerRefusal: the node cannot answer yet.
+        PeerUnreachable: there was no valid response within `connect_timeout_s`.
+        PeerRefusal: the node cannot respond yet.
     """
     config = config or PeerConfig()
     where = f"{address[0]}:{address[1]}"
@@ -110,16 +110,17 @@ async def request_join(
     timeout_s: float,
     config: PeerConfig | None = None,
 ) -> dict[str, Any]:
-    """Ask the seed to admit this node to its cluster. Sends the secret only to the cluster that the token names.
+    """Ask a seed node to admit this node to its cluster, and return the seed's response.
 
-    The seed's join handler gets `{"node_id", "secret", "csr_pem", "body"}`. Returns its answer.
+    The secret is sent only after verifying that the seed belongs to the cluster that the token names. The seed's join
+    handler receives `{"node_id", "secret", "csr_pem", "body"}`.
 
     Raises:
-        PeerUnreachable: no connection, or it was lost.
-        PeerUntrusted: the seed is of another cluster than the token, or its certificate is invalid.
-        PeerIncompatible: no protocol version in common.
-        PeerRefusal: the cluster refused, with a code and a message.
-        PeerTimeout: no answer in time; `ambiguous` unless nothing was sent.
+        PeerUnreachable: the connection failed or was lost.
+        PeerUntrusted: the seed is not in the token's cluster, or its certificate is invalid.
+        PeerIncompatible: there is no common protocol version.
+        PeerRefusal: the cluster rejected the request, with a code and a message.
+        PeerTimeout: there was no response in time. It is `ambiguous` unless nothing was sent.
     """
     config = config or PeerConfig()
     joining = _Joining(f"{seed[0]}:{seed[1]}", token, config)
@@ -175,7 +176,10 @@ def _answer(where: str, message: object) -> dict[str, Any]:
 
 
 async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> Connection:
-    """Raises PeerUnreachable; PeerIncompatible where an HTTP server answers."""
+    """Open a TLS connection without verifying the peer.
+
+    Raises `PeerUnreachable`, or `PeerIncompatible` if the port belongs to an HTTP server.
+    """
     stream = TlsStream(await connect_tcp(where, address), _stranger_context())
     try:
         await handshake(stream)
@@ -195,7 +199,7 @@ async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> 
 
 
 async def _greet(connection: Connection, where: str, node_id: str) -> Welcome:
-    """Raises PeerUnreachable, PeerRefusal, ConnectionLost."""
+    """Send a join hello and return the welcome. Raises `PeerUnreachable`, `PeerRefusal` or `ConnectionLost`."""
     await connection.send(Hello(MIN_VERSION, MAX_VERSION, node_id, "", "join"))
     match await connection.receive():
         case Welcome() as welcome:
@@ -233,11 +237,14 @@ def check_seed(leaf_der: bytes, welcome: Welcome, token: JoinToken, *, now_s: fl
 
 
 def _stranger_context() -> ssl.SSLContext:
-    """The TLS context of a joining node, which knows no CA. :func:`check_seed` checks the certificate afterwards."""
+    """Return the TLS context of a joining node, which knows no CA yet and so verifies nothing.
+
+    :func:`check_seed` verifies the certificate after the handshake.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    # A peer port chooses no protocol. An HTTP server, such as a node's API, chooses HTTP, and so reveals itself.
+    # A peer port selects no ALPN protocol. An HTTP server, such as a node's API, selects HTTP and so reveals itself.
     context.set_alpn_protocols([HTTP])
     return context

@@ -1,4 +1,4 @@
-"""Outgoing links: one-way queues of messages to peers, which reconnect until they are no longer wanted."""
+"""Outgoing links: one-way message queues to peer nodes, which reconnect automatically until they are closed."""
 
 from __future__ import annotations
 
@@ -20,17 +20,23 @@ from runtime.peers.errors import PeerError, PortClosed
 log = structlog.get_logger()
 
 _SEND_NOW_BYTES = 64 * 1024
-"""The link's writer sends longer frames, because encrypting them would delay the caller."""
+"""Larger frames are left to the link's writer task, because encrypting them would delay the caller."""
 _POSTPONEMENTS_PER_INTERVAL = 8
-"""How often in a ping interval messages may postpone the ping. It can be early by one such part."""
+"""How many times per ping interval messages may reset the ping timer. A ping can be early by one such fraction."""
 _PINGS_UNTIL_UNUSED = 3
-"""A link counts as unused after this many pings without a message between them."""
+"""A link counts as idle after this many consecutive pings without a message."""
 _IMMEDIATE_REDIALS = 2
-"""Dials without a pause after a connection ends. A dying process may still accept the first one, and then reset it."""
+"""Reconnect attempts without backoff after a connection ends.
+
+A dying process may still accept the first connection, and then reset it.
+"""
 
 
 class Link:
-    """The link to one peer. Its task dials, reports `up`, `down` and `refused` to the receiver, and dials again."""
+    """The outgoing link to one peer.
+
+    Its task connects, reports `up`, `down` and `refused` events to the receiver, and reconnects.
+    """
 
     def __init__(
         self,
@@ -63,7 +69,10 @@ class Link:
         return self._outbox is not None
 
     def send(self, body: Any) -> bool:
-        """Queue a message. False if the link is down or its queue is full. Raises FrameTooLarge or TypeError."""
+        """Queue a message. Return False if the link is down or its queue is full.
+
+        Raises `FrameTooLarge` or TypeError if the message cannot be encoded.
+        """
         if self._connection is None or self._outbox is None:
             return False
         frame = self._connection.encode(LinkMessage(body))
@@ -78,18 +87,19 @@ class Link:
         return False
 
     def stop(self) -> None:
-        """End the link. `ended` is set once the receiver knows that it is down."""
+        """Close the link. `ended` is set once the receiver has been told that the link is down."""
         self._outbox = None
         self._scope.cancel()
 
     def peer_seen(self) -> None:
-        """Dial again at once if the link waits for that: the peer has just connected to this node."""
+        """Skip the reconnect backoff, because the peer has just connected to this node."""
         self._peer_seen.set()
 
     async def run(self, after: Link | None = None) -> None:
-        """Keep the link until it is stopped.
+        """Keep the link connected until it is stopped.
 
-        Begins when the older link `after` to the same peer has ended, so that the receiver gets its `down` first.
+        First waits for `after`, the previous link to the same peer, to end, so that the receiver gets that link's
+        `down` event first.
         """
         try:
             with self._scope:
@@ -109,7 +119,7 @@ class Link:
             connection = await self._connect(was_up=True)
 
     async def _connect(self, *, was_up: bool) -> Connection:
-        """Dial with backoff until it succeeds. If the link `was_up`, report the first refusal to the receiver."""
+        """Connect, retrying with backoff. If the link `was_up`, report the first refused connection to the receiver."""
         delay_s, failures = self._config.redial_min_s, 0
         while True:
             self._peer_seen = trio.Event()
@@ -166,7 +176,7 @@ class Link:
             scope.cancel()
 
     async def _ping(self, connection: Connection, outbox: Outbox) -> None:
-        """Send a ping after each interval without another message."""
+        """Send a ping whenever no other message has been sent for one interval."""
         ping = connection.encode(Ping())
         while True:
             with trio.move_on_after(self._ping_pause_s) as self._ping_timer:
@@ -181,21 +191,21 @@ class Link:
         return self._config.unused_ping_interval_s if is_unused else self._config.ping_interval_s
 
     def _resume(self) -> None:
-        """Return to the short timeouts of a link in use, because a message is sent."""
+        """Switch from the idle timeouts back to the short ones, because a message is being sent."""
         now_s, config = trio.current_time(), self._config
         self._pings_since_message = 0
         self._ping_timer.deadline = now_s + config.ping_interval_s
         self._silence.deadline = min(self._silence.deadline, now_s + config.link_silence_s)
 
     def _postpone_ping(self) -> None:
-        """Restart the ping's timer after a message. Not after each one, because setting a deadline costs time."""
+        """Reset the ping timer after a message. This is rate-limited, because setting a deadline is expensive."""
         now_s = trio.current_time()
         if now_s - self._ping_postponed_s >= self._config.ping_interval_s / _POSTPONEMENTS_PER_INTERVAL:
             self._ping_postponed_s = now_s
             self._ping_timer.deadline = now_s + self._config.ping_interval_s
 
     async def _watch(self, connection: Connection) -> str:
-        """Receive pongs, with which the peer answers all messages. Returns the reason for the end of the link."""
+        """Receive the peer's pongs until the link fails, and return the reason. The peer sends pongs for any data."""
         while True:
             heard_s = trio.current_time()
             silence_s = self._config.link_silence_s + self._ping_pause_s - self._config.ping_interval_s
@@ -222,7 +232,10 @@ class Link:
 
 
 def _send_now(connection: Connection, outbox: Outbox, frame: bytes) -> bool:
-    """Send at once, without the link's writer. The writer sends the rest if the kernel's buffer is full."""
+    """Try to send a frame immediately, bypassing the link's writer task. Return whether it was accepted.
+
+    The writer sends the remainder if the kernel's buffer is full.
+    """
     if len(frame) > _SEND_NOW_BYTES:
         return False
     try:
@@ -260,17 +273,17 @@ class Links:
         return sum(link.is_up for link in self._links.values())
 
     def start(self, nursery: trio.Nursery) -> None:
-        """Start the links that were requested before. Later ones start at once."""
+        """Start the links that have been requested so far. Links requested later start immediately."""
         self._nursery = nursery
         for link in self._links.values():
             nursery.start_soon(self._run, link, None)
 
     def stop(self) -> None:
-        """Start no more links, because the nursery has ended."""
+        """Stop starting new links, because the nursery has closed."""
         self._nursery = None
 
     def connect(self, node_id: str) -> None:
-        """Keep a link to the node. Does nothing if there is one."""
+        """Open a link to the node, unless there already is one."""
         if node_id in self._links:
             return
         link = Link(node_id, self._dialler, self._services, self._config, self._counters, self._rng)
@@ -279,14 +292,14 @@ class Links:
             self._nursery.start_soon(self._run, link, self._ending.get(node_id))
 
     def disconnect(self, node_id: str) -> None:
-        """End the link to the node. The receiver gets its `down` soon afterwards."""
+        """Close the link to the node. The receiver gets a `down` event soon afterwards."""
         link = self._links.pop(node_id, None)
         if link is not None and self._nursery is not None:
             self._ending[node_id] = link
             link.stop()
 
     def peer_seen(self, node_id: str) -> None:
-        """Note that the node has connected to this one, so it can be reached."""
+        """Record that the node has connected to this one, and is therefore reachable."""
         self._services.contact(node_id)
         if node_id in self._links:
             self._links[node_id].peer_seen()

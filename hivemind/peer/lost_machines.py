@@ -1,7 +1,7 @@
-"""Ends streams to machines that have lost their power or network, while data is on its way to them.
+"""Closes streams to machines that have lost power or network while data to them is still unacknowledged.
 
-Keepalive only notices this when all data has been acknowledged, and TCP goes on for 15 minutes. TCP_USER_TIMEOUT would
-also end a stream whose reader pauses.
+TCP keepalive works only when all data has been acknowledged; otherwise TCP retransmits for 15 minutes. TCP_USER_TIMEOUT
+is no solution, because it would also close a stream whose reader merely pauses.
 """
 
 from __future__ import annotations
@@ -17,10 +17,13 @@ log = structlog.get_logger()
 
 _LOOK_S = 5.0
 _MOST_UNANSWERED = 7
-"""The kernel doubles its pauses, so that many retransmissions or window probes take some 25 s."""
+"""The number of unacknowledged retransmissions or window probes after which the peer counts as dead.
+
+With the kernel's exponential backoff, they take about 25 s.
+"""
 _TCP_INFO_BYTES = 8
 _RETRANSMITS, _PROBES = 2, 3
-"""Positions in tcp_info (linux/tcp.h)."""
+"""Byte offsets in `struct tcp_info` (linux/tcp.h)."""
 
 
 class LostMachines:
@@ -31,7 +34,7 @@ class LostMachines:
 
     @contextmanager
     def watched(self, stream: trio.SocketStream) -> Iterator[None]:
-        """Breaks `stream` if its other end is lost. Also wakes a thread that waits for it."""
+        """Monitor `stream` during the block, and shut it down if the peer dies. That also wakes a blocked thread."""
         self._streams.add(stream)
         try:
             yield
@@ -39,11 +42,11 @@ class LostMachines:
             self._streams.remove(stream)
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Poll the monitored streams until cancelled."""
         while hasattr(socket, "TCP_INFO"):
             await trio.sleep(self._look_s)
             for stream in self._streams:
-                # It may have ended by itself.
+                # The stream may already be closed.
                 with suppress(OSError, trio.ClosedResourceError):
                     if unanswered(stream) >= self._most_unanswered:
                         log.warning("peer_machine_lost", address=str(stream.socket.getpeername()[0]))
@@ -51,6 +54,9 @@ class LostMachines:
 
 
 def unanswered(stream: trio.SocketStream) -> int:
-    """How many packets in a row the other machine did not answer. A reader that pauses answers them. Raises OSError."""
+    """Return how many consecutive packets the peer has not acknowledged. Raises OSError.
+
+    A peer whose reader merely pauses still acknowledges them.
+    """
     info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
     return max(info[_RETRANSMITS], info[_PROBES])

@@ -1,4 +1,4 @@
-"""The messages of the peer channel, and their msgpack encoding. Pure.
+"""The wire messages of the node-to-node protocol, and their msgpack encoding.
 
 A message is an array that begins with the number of its type. New fields can be added at the end: older nodes ignore
 them.
@@ -16,7 +16,7 @@ Kind = Literal["rpc", "link", "stream", "join"]
 
 
 class Claim(msgspec.Struct, frozen=True, array_like=True):
-    """Which run of a node's daemon dials, and the address that it advertises."""
+    """Identifies the connecting daemon: the boot ID of its current run, and the address that it advertises."""
 
     boot_id: str
     host: str
@@ -28,7 +28,7 @@ class Claim(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """The dialling side's first message."""
+    """The client's first message, which opens the handshake."""
 
     min_version: int
     max_version: int
@@ -38,31 +38,34 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=0):
     kind: Kind
     service: str = ""
     claim: Claim | None = None
-    """None from older versions, and from programs that only borrow a node's identity."""
+    """None if sent by an older version, or by a program that only borrows a node's identity."""
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The accepting side's answer to a Hello."""
+    """The server's response that accepts a `Hello`."""
 
     version: int
     node_id: str
     cluster_id: str
     ca_pems: tuple[str, ...] = ()
-    """Only for a joining node, which compares them with its token's fingerprint."""
+    """The cluster's CA certificates. Sent only to a joining node, which compares them with its token's fingerprint."""
 
 
 REMOVED = "removed"
-"""The code of `Refused` for a node that was removed from the cluster."""
+"""The `Refused` code for a node that was removed from the cluster."""
 
 
 DUPLICATE = "duplicate"
-"""The code for a daemon whose node is running on another machine. The refused side confirms it with the same code."""
+"""The `Refused` code for a daemon whose node is already running on another machine.
+
+The rejected side acknowledges it with the same code.
+"""
 NAME_IN_USE = "name_in_use"
-"""The code for a daemon that must try again, because it is not yet known whether it is a duplicate."""
+"""The `Refused` code for a daemon that must retry, because it is not yet known whether it is a duplicate."""
 
 
 MET = "met"
-"""The code with which a node ends a connection that it made only to learn which node answers."""
+"""The `Refused` code that closes a connection that was opened only to identify the peer."""
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -73,10 +76,10 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A call; or, with id 0, the first message on a stream.
+    """An RPC request or, with id 0, the first message on a stream.
 
-    `index` is the log index that the receiver should have applied before it handles the request. `token` identifies
-    a resumable call across connections.
+    `index` is the Raft log index that the receiver should have applied before it handles the request. `token`
+    identifies a resumable call across connections.
     """
 
     id: int
@@ -98,7 +101,7 @@ class Failure(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Cancel(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The caller has given up the call."""
+    """Tells the server that the caller has abandoned the call."""
 
     id: int
 
@@ -116,29 +119,29 @@ class LinkMessage(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 
 class Data(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Bytes of a stream."""
+    """A chunk of a stream's bytes."""
 
     data: bytes
 
 
 class Eof(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """The sender sends no more Data."""
+    """Ends the sender's direction of a stream: no more `Data` follows."""
 
 
 Message = Hello | Welcome | Refused | Request | Response | Failure | Cancel | Ping | Pong | LinkMessage | Data | Eof
 
 _DATA_HEAD = struct.Struct(">I3sI")
-"""The frame's length; an array of 2 with the tag of `Data`, and bytes with a length of 32 bits."""
+"""The header of a `Data` frame: the frame length, the msgpack prefix with the tag, and the 32-bit data length."""
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 def encode_frame(message: Message, max_frame_bytes: int) -> bytes:
-    """The message as a frame.
+    """Encode the message as a length-prefixed frame.
 
     Raises:
-        FrameTooLarge: the message is over the limit.
-        TypeError, OverflowError: the body has other types than those of msgpack.
+        FrameTooLarge: the message exceeds the limit.
+        TypeError, OverflowError: msgpack cannot encode the body.
     """
     payload = _ENCODER.encode(message)
     if len(payload) > max_frame_bytes:
@@ -147,12 +150,12 @@ def encode_frame(message: Message, max_frame_bytes: int) -> bytes:
 
 
 def data_head(length: int) -> bytes:
-    """The frame of a `Data` with `length` bytes, up to these bytes. Bulk data is sent after it without a copy."""
+    """Return the header of a `Data` frame for `length` bytes, so that bulk data can follow it without a copy."""
     return _DATA_HEAD.pack(length + _DATA_HEAD.size - LENGTH_BYTES, b"\x92\x0a\xc6", length)
 
 
 def decode_payload(payload: bytes | memoryview) -> Message:
-    """The message in a frame's payload. Raises FrameError for any invalid bytes."""
+    """Decode the message in a frame's payload. Raises `FrameError` for any invalid input."""
     try:
         return _DECODER.decode(payload)
     except (msgspec.MsgspecError, RecursionError, ValueError, TypeError, OverflowError) as error:
@@ -160,5 +163,5 @@ def decode_payload(payload: bytes | memoryview) -> Message:
 
 
 def plain_copy(body: Any) -> Any:
-    """The body as another node would receive it, so that a node's calls to itself behave like remote ones."""
+    """Round-trip the body through msgpack, so that a node's calls to itself behave like remote calls."""
     return msgspec.msgpack.decode(_ENCODER.encode(body))

@@ -1,4 +1,4 @@
-"""The metrics of the peer channel."""
+"""Metrics of the peer channel, the node-to-node transport."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import msgspec
 
 
 class PeerMetrics(msgspec.Struct, frozen=True):
-    """The metrics at one moment. All are counters since the start, except the gauges `open_inbound` and
-    `open_outbound`."""
+    """A snapshot of the peer channel's metrics.
+
+    `open_inbound` and `open_outbound` are gauges. All other fields are counters since startup.
+    """
 
     open_inbound: int
     open_outbound: int
@@ -15,7 +17,7 @@ class PeerMetrics(msgspec.Struct, frozen=True):
     dialled: int
     handshakes_failed: int
     refused: int
-    """Connections and hellos that this node refused."""
+    """The number of connections and handshakes that this node rejected."""
     calls: int
     calls_served: int
     frames_in: int

@@ -1,4 +1,7 @@
-"""The names in a node's certificate: O is the cluster, and CN and a URI in the SAN are the node."""
+"""Reads and formats the names in a node's X.509 certificate.
+
+The subject's O is the cluster id and its CN is the node id. A URI in the subject alternative name (SAN) repeats both.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A queue of frames for the one task that writes to a connection, with limits of count and bytes."""
+"""The send queue of a peer connection, bounded by frame count and bytes, and drained by one writer task."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import trio
 
 
 class Outbox:
-    """A queue of frames. `offer` never blocks, `put` waits for room, and `take` returns a batch."""
+    """A bounded queue of encoded frames. `offer` never blocks, `put` waits for space, and `take` returns a batch."""
 
     def __init__(self, *, max_frames: int, max_bytes: int, batch_bytes: int) -> None:
         self._max_frames = max_frames
@@ -24,7 +24,7 @@ class Outbox:
         return len(self._frames)
 
     def offer(self, frame: bytes) -> bool:
-        """Queue the frame, or return False if there is no room. An empty queue accepts a frame of any size."""
+        """Queue the frame, or return False if the queue is full. An empty queue accepts a frame of any size."""
         if self._frames and (len(self._frames) >= self._max_frames or self.queued_bytes + len(frame) > self._max_bytes):
             return False
         self._frames.append(frame)
@@ -33,7 +33,7 @@ class Outbox:
         return True
 
     async def put(self, frame: bytes) -> None:
-        """Queue the frame as soon as there is room. Drops it if the queue is closed."""
+        """Queue the frame as soon as there is space. Drop it if the queue is closed."""
         while not self._closed and not self.offer(frame):
             await self._drained.park()
 
@@ -43,7 +43,7 @@ class Outbox:
         self._drained.unpark_all()
 
     async def take(self) -> bytes:
-        """Wait for frames, and return as many as fit in one batch, joined. Returns at least one."""
+        """Wait for at least one frame, and return as many as fit in one batch, concatenated."""
         while not self._frames:
             await self._filled.park()
         batch = [self._frames.popleft()]

@@ -1,11 +1,11 @@
-"""Resumes calls after a connection reset, so that a backup or an image pull does not fail while both daemons run.
+"""Resumes RPCs after a connection reset, so that a backup or image pull does not fail while both daemons run.
 
-A resumable request carries a random token. Its handler runs outside of the connection's tasks, and its result is kept
-briefly. After a reset, the caller redials and asks for the result by the token. Meanwhile the callee asks whether the
-caller is still waiting, and cancels the handler if it is not, or does not return in time.
+A resumable request carries a random token. Its handler runs independently of the connection, and its result is kept
+briefly. After a reset, the caller reconnects and asks for the result by token. Meanwhile the callee asks whether the
+caller is still waiting, and cancels the handler if the caller is not, or does not reconnect in time.
 
-A handler runs at most once: a request is resent only if the callee's records show that it never arrived. Older
-versions ignore the token and lack both services, so their calls fail with the connection.
+Invariant: a handler runs at most once. A request is resent only if the callee's records show that it never arrived.
+Older versions ignore the token and lack both resumption services, so their calls fail with the connection.
 """
 
 from __future__ import annotations
@@ -28,16 +28,19 @@ RESUME_SERVICE = "call.resume"
 AWAITED_SERVICE = "call.awaited"
 _MAX_RESULTS = 64
 _MAX_ATTEMPTS = 100
-"""Ends a call whose own request or response breaks each connection."""
+"""Limits the attempts, in case a call's own request or response breaks every connection."""
 _REDIAL_S = 1.0
-"""How long after a reset a failed dial is repeated."""
+"""For how long after a reset failed connection attempts are retried."""
 
 _Key = tuple[str, bytes]
-"""The calling node and the token."""
+"""The calling node's id and the call's token."""
 
 
 class _Resumed(msgspec.Struct, frozen=True):
-    """The response of `RESUME_SERVICE`. Without a result, the request has not arrived in the last `unseen_s`."""
+    """The response of `RESUME_SERVICE`.
+
+    If there is no result, the request has not arrived within the last `unseen_s` seconds.
+    """
 
     has_result: bool = False
     body: Any = None
@@ -45,7 +48,7 @@ class _Resumed(msgspec.Struct, frozen=True):
 
 
 class _Execution(msgspec.Struct):
-    """One run of a handler. `waiters` counts the connections that wait for it."""
+    """One run of a handler. `waiters` counts the connections that are waiting for its result."""
 
     scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
     ended: trio.Event = msgspec.field(default_factory=trio.Event)
@@ -55,7 +58,7 @@ class _Execution(msgspec.Struct):
 
 
 class ResumableCalls:
-    """Both sides of resumable calls. Handlers run in `nursery`."""
+    """The client and server sides of resumable calls. Handlers run in `nursery`."""
 
     def __init__(self, pool: CallPool, services: Services, config: PeerConfig, nursery: trio.Nursery) -> None:
         self._pool = pool
@@ -66,7 +69,7 @@ class ResumableCalls:
         self._executions: dict[_Key, _Execution] = {}
         self._ended: deque[tuple[float, _Key]] = deque()
         self._complete_since_s = trio.current_time()
-        """`_executions` has every request that arrived after this time."""
+        """The time since which `_executions` is a complete record of the requests that arrived."""
 
     # The caller.
 
@@ -109,7 +112,7 @@ class ResumableCalls:
     # The callee.
 
     async def serve(self, peer: str, request: Request) -> Any:
-        """Return the response to a request with a token. Raises PeerRefusal."""
+        """Handle a request that has a resumption token, and return the response. Raises `PeerRefusal`."""
         if request.service == AWAITED_SERVICE:
             return request.token in self._awaited
         key, is_resumed = (peer, request.token), request.service == RESUME_SERVICE
@@ -124,7 +127,7 @@ class ResumableCalls:
         return _Resumed(has_result=True, body=execution.body) if is_resumed else execution.body
 
     def cancel(self, peer: str, token: bytes) -> None:
-        """Cancel the handler of a call that its caller has given up."""
+        """Cancel the handler of a call that its caller has abandoned."""
         if (execution := self._executions.get((peer, token))) is not None:
             execution.scope.cancel()
 

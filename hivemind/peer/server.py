@@ -1,4 +1,7 @@
-"""Accepts connections, with limits and deadlines for handshakes. No failed connection ends the listener."""
+"""The peer server: accepts connections from other nodes, with limits and deadlines for their handshakes.
+
+A failing connection never stops the listener.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ log = structlog.get_logger()
 
 
 class PeerServer:
-    """Accepts connections and serves them. Calls `peer_seen` with the peer of each."""
+    """Accepts and serves peer connections. Calls `peer_seen` with the id of each authenticated peer."""
 
     def __init__(
         self,
@@ -52,7 +55,7 @@ class PeerServer:
         self._links = InboundLinks(services, config)
 
     async def serve(self, listener: trio.SocketListener) -> None:
-        """Accept connections until cancelled. Waits and tries again after an error such as too many open files."""
+        """Accept connections until cancelled. Back off and retry after errors such as too many open files."""
         async with listener, trio.open_nursery() as nursery:
             while True:
                 try:
@@ -133,7 +136,8 @@ class PeerServer:
                 await linger(connection.stream.transport_stream)
             return
         if hello.kind == "join":
-            # A joining node remains a stranger, with a deadline, small frames and the limits of strangers.
+            # A joining node stays unauthenticated, so it keeps a deadline, the small frame limit and the handshake
+            # limits.
             with trio.move_on_after(self._config.join_timeout_s):
                 await connection.send(answer)
                 await self._join(connection, client.address)
@@ -205,7 +209,7 @@ class PeerServer:
 
 
 class _Client:
-    """The other side of an accepted connection. `node_id` is empty until its hello is done."""
+    """The remote end of an accepted connection. `node_id` is empty until the handshake has completed."""
 
     def __init__(self, address: str) -> None:
         self.address = address

@@ -1,4 +1,4 @@
-"""The handlers that this node has registered, for calls from other nodes and from itself."""
+"""The registry of this node's RPC and stream handlers, which serve other nodes and this node itself."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ ClaimCheck = Callable[[str, Claim, str], Awaitable[Refused | None]]
 
 
 class LinkReceiver(Protocol):
-    """Receives the events of links. The methods are called in the trio thread and must not raise."""
+    """Receives the messages and state changes of links (one-way queues between nodes).
+
+    The methods are called in the trio thread and must not raise.
+    """
 
     def message(self, node_id: str, body: Any) -> None: ...
     def up(self, node_id: str) -> None: ...
@@ -28,7 +31,7 @@ class LinkReceiver(Protocol):
 
 
 class Services:
-    """The registered handlers."""
+    """The registered handlers and hooks of the peer channel."""
 
     def __init__(self) -> None:
         self._calls: dict[str, CallHandler] = {}
@@ -60,11 +63,14 @@ class Services:
             await self.wait_for_index(index)
 
     def for_strangers(self, service: str) -> CallHandler | None:
-        """The handler of a request that needs no certificate."""
+        """Return the handler of a service that unauthenticated peers may call, or None."""
         return {"join": self.join, "vouch": self.vouch}.get(service)
 
     async def call(self, peer: str, service: str, body: Any, index: int = 0) -> Any:
-        """Run a handler. Raises PeerRefusal; a bug in the handler is logged and has the code `internal`."""
+        """Run a service's handler, and return its result. Raises `PeerRefusal`.
+
+        A bug in the handler is logged, and reported with the code `internal`.
+        """
         handler = self._calls.get(service)
         if handler is None:
             raise unknown_service(service)
@@ -72,9 +78,9 @@ class Services:
         return await guarded(handler, peer, service, body)
 
     async def stream(self, peer: str, service: str, request: Any, stream: PeerStream, index: int = 0) -> None:
-        """Run a stream handler. Raises PeerRefusal as :meth:`call` does.
+        """Run a stream handler. Raises `PeerRefusal` as :meth:`call` does.
 
-        A PeerUnreachable about `peer` is no bug in the handler: the peer has left the stream.
+        A `PeerUnreachable` for `peer` is not treated as a bug, because it only means that the peer closed the stream.
         """
         handler = self._streams.get(service)
         if handler is None:
@@ -93,7 +99,7 @@ class Services:
 
 
 async def guarded(handler: CallHandler, peer: str, service: str, body: Any) -> Any:
-    """The handler's answer. Raises PeerRefusal, also in place of any other exception, which is logged."""
+    """Call a handler and return its result. Log any unexpected exception, and convert it to `PeerRefusal`."""
     try:
         return await handler(peer, body)
     except PeerRefusal:

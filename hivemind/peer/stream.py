@@ -1,4 +1,4 @@
-"""Streams of bytes between two nodes, with backpressure and half-close. A handler's error reaches the other side."""
+"""Byte streams between two nodes, with backpressure and half-close. Handler errors are sent to the peer."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
 
 class Duplex(Protocol):
-    """Carries a stream's messages: a TLS connection, or a pair of channels in memory."""
+    """The transport of a stream's messages: a TLS connection, or a pair of in-memory channels."""
 
     async def send(self, message: Message) -> None: ...
     async def receive(self) -> Message | None: ...
@@ -26,8 +26,10 @@ class Duplex(Protocol):
 
 
 class PeerStream:
-    """A stream of bytes in both directions. One task may send while another receives. Leaving `async with` closes it
-    at once."""
+    """A bidirectional byte stream to a peer.
+
+    One task may send while another receives. Leaving the `async with` block closes the stream immediately.
+    """
 
     def __init__(self, node_id: str, duplex: Duplex, *, chunk_bytes: int) -> None:
         self.node_id = node_id
@@ -37,14 +39,14 @@ class PeerStream:
         self._got_eof = False
 
     async def send(self, data: Bytes) -> None:
-        """Send `data`. Waits while the other side does not read. Raises PeerUnreachable."""
+        """Send `data`, blocking while the peer is not reading. Raises `PeerUnreachable`."""
         if self._sent_eof:
             raise trio.ClosedResourceError("the end of this stream was already sent")
         for start in range(0, len(data), self._chunk_bytes):
             await self._send(Data(bytes(data[start : start + self._chunk_bytes])))
 
     def sending(self, data: Bytes) -> Steps[None]:
-        """As `send`, for bulk data in a thread. Meanwhile, no other task may use this stream."""
+        """Return the steps that send bulk data from a worker thread. No other task may use the stream meanwhile."""
         if self._sent_eof:
             raise trio.ClosedResourceError("the end of this stream was already sent")
         view = memoryview(data)
@@ -55,11 +57,11 @@ class PeerStream:
                 raise self._unreachable(error) from error
 
     async def receive(self) -> bytes:
-        """The next bytes; b"" once the other side has ended its direction.
+        """Return the next bytes, or b"" once the peer has finished sending.
 
         Raises:
             PeerUnreachable: the connection was lost before the end of the stream.
-            PeerRefusal: the other side's handler refused or failed.
+            PeerRefusal: the peer's handler rejected the request or failed.
         """
         if self._got_eof:
             await trio.lowlevel.checkpoint()
@@ -69,7 +71,7 @@ class PeerStream:
         return b""
 
     def receiving(self) -> Steps[bytes]:
-        """As `receive`, for bulk data in a thread. Meanwhile, no other task may use this stream."""
+        """Return the steps that receive bulk data in a worker thread. No other task may use the stream meanwhile."""
         while not self._got_eof:
             try:
                 message = yield from self._duplex.receiving()
@@ -80,7 +82,7 @@ class PeerStream:
         return b""
 
     def _data_of(self, message: Message | None) -> bytes:
-        """The bytes of a message; b"" if it is empty or the last one. Raises PeerUnreachable, PeerRefusal."""
+        """Return a message's bytes, or b"" for an empty message or EOF. Raises `PeerUnreachable` or `PeerRefusal`."""
         match message:
             case Data(data):
                 return data
@@ -95,22 +97,22 @@ class PeerStream:
                 raise PeerUnreachable(self.node_id, f"a {type(other).__name__} arrived in a stream")
 
     async def send_eof(self) -> None:
-        """End this side's direction; receiving continues. Does nothing the second time. Raises PeerUnreachable."""
+        """Half-close the stream: stop sending, but keep receiving. Idempotent. Raises `PeerUnreachable`."""
         if not self._sent_eof:
             self._sent_eof = True
             await self._send(Eof())
 
     async def refuse(self, refusal: PeerRefusal) -> None:
-        """End this side's direction with an error, which the other side's `receive` raises."""
+        """Stop sending, and make the peer's `receive` raise `refusal`."""
         self._sent_eof = True
         await self._send(Refused(refusal.code, refusal.message))
 
     async def left(self) -> None:
-        """Returns some seconds after the other side has closed the stream, also while input from it is unread."""
+        """Wait until the peer has closed the stream, even if some of its data is unread. Polls every few seconds."""
         await self._duplex.left()
 
     def discard_unsent(self) -> None:
-        """When this stream is closed, the other side shall notice it at once, although it has data to read."""
+        """Drop unsent data on close, so that the peer notices the close at once even if it has unread data."""
         self._duplex.discard_unsent()
 
     async def drain(self) -> None:
@@ -119,7 +121,7 @@ class PeerStream:
             pass
 
     async def aclose(self) -> None:
-        """Close both directions at once."""
+        """Close both directions immediately."""
         await self._duplex.aclose()
 
     async def __aenter__(self) -> PeerStream:
@@ -150,7 +152,7 @@ class PeerStream:
 
 
 class MemoryDuplex:
-    """One end of a bounded connection in memory, for a node's streams to itself."""
+    """One end of a bounded in-memory connection, used for a node's streams to itself."""
 
     def __init__(self, outgoing: trio.MemorySendChannel[Message], incoming: trio.MemoryReceiveChannel[Message]) -> None:
         self._outgoing = outgoing
@@ -183,7 +185,7 @@ class MemoryDuplex:
             await trio.sleep(LEFT_LOOK_S)
 
     def discard_unsent(self) -> None:
-        """Nothing to do: the other end sees at once that this one is closed."""
+        """Do nothing, because the other end sees immediately that this end is closed."""
 
     async def aclose(self) -> None:
         self._outgoing.close()
@@ -192,16 +194,16 @@ class MemoryDuplex:
 
 
 def memory_duplex_pair(max_messages: int = 8) -> tuple[MemoryDuplex, MemoryDuplex]:
-    """The two ends of a connection in memory."""
+    """Create the two ends of an in-memory connection."""
     send_a, receive_a = trio.open_memory_channel[Message](max_messages)
     send_b, receive_b = trio.open_memory_channel[Message](max_messages)
     return MemoryDuplex(send_a, receive_b), MemoryDuplex(send_b, receive_a)
 
 
 async def serve_to_end(stream: PeerStream, refusal: PeerRefusal | None, *, linger_s: float) -> None:
-    """After a handler has returned: send the end or the refusal, and wait for the other side to close.
+    """Finish a stream after its handler has returned: send EOF or the refusal, and wait for the peer to close.
 
-    Closing with unread input would reset the connection, and data on its way could be lost.
+    Closing with unread input would reset the connection, and data in flight could be lost.
     """
     try:
         if refusal is None:

@@ -1,4 +1,4 @@
-"""TLS handshakes whose failures both sides can explain to a user."""
+"""Performs TLS handshakes between nodes, and turns their failures into readable messages on both sides."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _LINGER_BYTES = 64 * 1024
 
 
 class TlsRefused(Exception):
-    """One side did not accept the other's certificate. The text says which side and why."""
+    """One side did not accept the other's certificate. The message says which side and why."""
 
 
 class TlsFailed(Exception):
@@ -36,11 +36,11 @@ class TlsFailed(Exception):
 
 
 async def handshake(stream: TlsStream) -> None:
-    """Do the handshake. If it fails, the other side receives the reason before this raises.
+    """Perform the TLS handshake. On failure, let the peer receive the TLS alert before raising.
 
     Raises:
-        TlsRefused: the certificates are the reason.
-        TlsFailed: anything else.
+        TlsRefused: a certificate was rejected.
+        TlsFailed: any other failure.
     """
     try:
         await stream.do_handshake()
@@ -50,7 +50,7 @@ async def handshake(stream: TlsStream) -> None:
 
 
 def explain(error: BaseException) -> TlsRefused | TlsFailed:
-    """The reason for a broken TLS stream, in words."""
+    """Convert the error of a broken TLS stream into an exception with a readable reason."""
     cause = error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
         return TlsRefused(_VERIFY.get(cause.verify_code, f"its certificate: {cause.verify_message}"))
@@ -62,7 +62,7 @@ def explain(error: BaseException) -> TlsRefused | TlsFailed:
 
 
 def tune(stream: trio.SocketStream) -> None:
-    """Let the kernel detect on an idle connection, within about 25 s, that the peer's machine is gone."""
+    """Enable TCP keepalive, so that a dead peer is detected on an idle connection within about 25 s."""
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     # TCP_USER_TIMEOUT would also break a stream whose reader only pauses.
     for name, value in (("TCP_KEEPIDLE", 10), ("TCP_KEEPINTVL", 5), ("TCP_KEEPCNT", 3)):
@@ -72,8 +72,9 @@ def tune(stream: trio.SocketStream) -> None:
 
 
 async def _close_gently(stream: trio.SocketStream) -> None:
-    """Read some input before closing, because closing with unread input would reset the connection, and the other side
-    could lose an alert.
+    """Drain some input before the stream is closed.
+
+    Closing with unread input would reset the connection, and the peer could miss the TLS alert.
     """
     with trio.move_on_after(_ALERT_LINGER_S):
         try:

@@ -1,9 +1,9 @@
 """TLS over a trio socket, optimised for many small messages.
 
-trio's `SSLStream` takes two locks and three checkpoints for each message, and under load a turn of the event loop costs
-more than the encryption. Here `send_now` sends without a turn if the kernel's buffer has room, and receiving takes one.
-The end of the connection is the end of the data, even without TLS's `close_notify`, because the frames reveal
-truncation.
+trio's `SSLStream` takes two locks and three checkpoints per message, and under load an iteration of the event loop
+costs more than the encryption. Here, `send_now` sends without yielding if the kernel's buffer has space, and receiving
+yields once. The end of the TCP connection counts as the end of the data even without TLS's `close_notify`, because the
+framing reveals truncation.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from runtime.network.gathering import gathered
 
 _READ_BYTES = 64 * 1024
 _RECORD_BYTES = 17 * 1024
-"""More than the longest record. TLS may already hold as much of the bytes that are still expected."""
+"""An upper bound on the size of a TLS record. The TLS layer may already have buffered this much of a message."""
 _AT_ONCE_BYTES, _GATHER_S = 1 << 20, 0.1
 _CACHED_BYTES = 256 * 1024
-"""How much of a long message is encrypted before it is sent: it is still in the processor's cache then."""
+"""Long messages are encrypted and sent in chunks of this size, so that each chunk is still in the CPU cache."""
 HTTP = "http/1.1"
 """HTTP's name in ALPN."""
 
@@ -44,19 +44,19 @@ class TlsStream(trio.abc.AsyncResource):
         self._answered_http = False
 
     def certificate_der(self) -> bytes | None:
-        """The other side's certificate, in DER."""
+        """Return the peer's certificate in DER format."""
         return self._tls.getpeercert(binary_form=True)
 
     @property
     def speaks_http(self) -> bool:
-        """Whether the other side is an HTTP server. With TLS, this is known only if the client offered HTTP."""
+        """Whether the peer is an HTTP server. An HTTPS server is detected only if this client offered HTTP in ALPN."""
         return self._answered_http or self._tls.selected_alpn_protocol() == HTTP
 
     async def do_handshake(self) -> None:
-        """Do the handshake.
+        """Perform the TLS handshake.
 
         Raises:
-            BrokenResourceError: its cause is an SSLError, which the other side has received as an alert, or an OSError.
+            BrokenResourceError: caused by an OSError, or by an SSLError that has been sent to the peer as an alert.
         """
         while True:
             try:
@@ -72,16 +72,16 @@ class TlsStream(trio.abc.AsyncResource):
             else:
                 break
         if self._tls.server_side:
-            # Session tickets are sent with the first data. A client that refuses this node may close without reading
-            # them, and the reset that follows would lose its reason.
+            # Leave the session tickets to be sent with the first data. A client that rejects this node may close
+            # without reading them, and the resulting reset would lose its reason.
             await trio.lowlevel.checkpoint()
         else:
             await self._flush()
 
     def send_now(self, data: bytes) -> bool:
-        """Send without waiting. Does nothing and returns False if earlier data is still unsent.
+        """Send without waiting. If earlier data is still unsent, do nothing and return False.
 
-        If the kernel's buffer is full, the rest waits for the next `send_all`: see `has_unsent`.
+        If the kernel's buffer is full, the remainder is sent by the next `send_all`: see `has_unsent`.
 
         Raises:
             BrokenResourceError, ClosedResourceError
@@ -97,13 +97,14 @@ class TlsStream(trio.abc.AsyncResource):
         return bool(self._unsent)
 
     async def send_all(self, data: bytes | bytearray) -> None:
-        """As `sending`, in the event loop."""
+        """Send all of `data`, waiting in the event loop whenever the socket is full."""
         await in_event_loop(self.sending(data))
 
     def sending(self, data: Bytes, head: bytes = b"") -> Steps[None]:
-        """Send `head` and `data` after all earlier data. In a thread, no other task may use this connection meanwhile.
+        """Return the steps that send `head` and `data` after all earlier data.
 
-        Raises BrokenResourceError, ClosedResourceError.
+        If the steps run in a worker thread, no other task may use this connection meanwhile. Raises BrokenResourceError
+        or ClosedResourceError.
         """
         self._encrypt(head)
         rest = memoryview(data)
@@ -113,7 +114,7 @@ class TlsStream(trio.abc.AsyncResource):
                 rest = rest[_CACHED_BYTES:]
                 yield from self._flushing()
         finally:
-            # Also when cancelled: the next message must follow a whole one.
+            # Encrypt the rest even when cancelled, so that the next message follows a complete one.
             self._encrypt(rest)
         yield from self._flushing()
 
@@ -124,10 +125,10 @@ class TlsStream(trio.abc.AsyncResource):
                 yield Wait(self._socket, writable=True)
 
     async def receive_some(self, expected_bytes: int = 1) -> bytes:
-        """The next received data; b"" at the end.
+        """Return the next decrypted data, or b"" at the end of the stream.
 
-        `expected_bytes`: how much must arrive before the caller can use any of it. Most of a long message is then read
-        at once.
+        `expected_bytes` is how much must arrive before the caller can use any of it. This lets most of a long message
+        be read in one call.
 
         Raises:
             BrokenResourceError, ClosedResourceError
@@ -140,7 +141,7 @@ class TlsStream(trio.abc.AsyncResource):
             self._feed(await self._read(expected_bytes - _RECORD_BYTES))
 
     def receiving(self, expected_bytes: int = 1) -> Steps[bytes]:
-        """As `receive_some`, in a thread. Meanwhile, no other task may use this connection."""
+        """Return the steps of `receive_some` for a worker thread. No other task may use this connection meanwhile."""
         while not (data := self._decrypt()) and not self._ended:
             wanted_bytes = min(max(1, expected_bytes - _RECORD_BYTES), _AT_ONCE_BYTES)
             yield Wait(self._socket, wanted_bytes=wanted_bytes, gather_s=_GATHER_S)
@@ -157,7 +158,7 @@ class TlsStream(trio.abc.AsyncResource):
         await self.transport_stream.aclose()
 
     def _feed(self, data: bytes) -> None:
-        """Pass received bytes to TLS; b"" is the end of the connection."""
+        """Pass received bytes to the TLS layer. b"" means the end of the connection."""
         if data:
             self._incoming.write(data)
         else:
@@ -194,7 +195,7 @@ class TlsStream(trio.abc.AsyncResource):
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     async def _read(self, expected_bytes: int = 0) -> bytes:
-        """Read from the socket; b"" at the end."""
+        """Read raw bytes from the socket. Return b"" at the end of the connection."""
         while True:
             try:
                 if expected_bytes > _RECORD_BYTES:
@@ -207,7 +208,7 @@ class TlsStream(trio.abc.AsyncResource):
                 raise self._broken(error) from error
 
     def _write(self) -> None:
-        """Write as much as the kernel's buffer has room for."""
+        """Write as much unsent data as fits into the kernel's buffer."""
         try:
             self._unsent = self._unsent[os.write(self._socket.fileno(), self._unsent) :]
         except BlockingIOError:

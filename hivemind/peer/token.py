@@ -1,7 +1,7 @@
-"""Join tokens: `hm1.<fingerprint of the cluster CA>.<secret>`.
+"""Join tokens, with which new nodes join a cluster: `hm1.<fingerprint of the cluster CA>.<secret>`.
 
-By the fingerprint, a joining node verifies the cluster before it sends the secret. The replicated state has only the
-secret's hash.
+A joining node uses the fingerprint to verify the cluster before it sends the secret. The replicated state stores only
+the secret's hash for comparison.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def parse_token(text: str) -> JoinToken:
 
 
 def secret_hash(secret: str) -> str:
-    """The hash that the replicated state keeps: SHA-256 in hex. The secret is random, so it needs no salt."""
+    """Return the secret's SHA-256 in hex, for the replicated state. The secret is random, so it needs no salt."""
     return hashlib.sha256(secret.encode()).hexdigest()
 
 

@@ -1,4 +1,4 @@
-"""The identity in use, with its TLS contexts. It can be replaced while connections are open."""
+"""Holds the node's current identity and TLS contexts, which can be replaced while connections are open."""
 
 from __future__ import annotations
 
@@ -16,24 +16,25 @@ from runtime.peers.errors import CertificateInvalid, PeerUntrusted
 
 
 class Trust:
-    """The identity, names and TLS contexts for new connections."""
+    """The identity and TLS contexts that new peer connections use."""
 
     def __init__(self, identity: Identity) -> None:
         self._set(identity)
 
     def use(self, identity: Identity) -> None:
-        """Use another certificate or CA set of this node. Raises PeerUntrusted for another node's identity."""
+        """Switch to a new certificate or CA set for this node. Raises `PeerUntrusted` for another node's identity."""
         if (identity.node_id, identity.cluster_id) != (self.identity.node_id, self.identity.cluster_id):
             raise PeerUntrusted(identity.node_id, "this identity belongs to another node or cluster")
         self._set(identity)
 
     def check_peer(self, der: bytes) -> CertificateName:
-        """Return the names in a peer's certificate, whose signature TLS has verified, if it is valid now.
+        """Check the validity period of a peer's certificate, and return the names in it.
 
-        TLS would go by the machine's clock. While that is wrong, the node could not even tell the others so.
+        TLS has already verified the signature. The dates are checked here, against cluster time, because TLS would use
+        the system clock. While that clock is wrong, the node could not even report the problem to the others.
 
         Raises:
-            CertificateInvalid: it is unreadable, or it or its CA has expired or is not valid yet.
+            CertificateInvalid: the certificate is unreadable, or it or its CA has expired or is not valid yet.
         """
         try:
             leaf = x509.load_der_x509_certificate(der)

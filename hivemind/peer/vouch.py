@@ -1,15 +1,16 @@
-"""How machines that share one secret recognise each other before they have a cluster. Pure.
+"""Challenge-response authentication between machines that share a secret but have no certificates yet.
 
-A node's answer to a stranger has a keyed hash (HMAC-SHA-256) over the stranger's random nonce, the fingerprint of the
-CA that issued the node's certificate, and the answer itself. This is safe for three reasons:
+An unauthenticated peer sends a random nonce. The node responds with an HMAC-SHA-256 over the nonce, the fingerprint of
+the CA that issued the node's certificate, and the response itself. This is safe for three reasons:
 
-- Only who has the secret can make the hash, so the stranger may trust the CA as if a join token had named it. The
-  secret itself is sent only afterwards, to a holder of a certificate of this CA.
-- A relayed answer is useless: TLS proves that the other side has the key of a certificate of the hashed CA.
-- The key is made of the secret by scrypt, and the settings refuse short secrets. So hashes do not help to guess it.
+- Only a holder of the secret can compute the HMAC, so the peer may trust the CA as if a join token had named it. The
+  secret itself is sent only afterwards, and only to a holder of a certificate from this CA.
+- A relayed response is useless, because TLS proves that the responder has the key of a certificate from that CA.
+- The HMAC key is derived from the secret with scrypt, and the settings reject short secrets, so the HMACs do not help
+  to guess it.
 
-A cluster whose founder had a shared secret has this key as its join secret. When that is rotated, the shared secret
-admits no more nodes.
+If a cluster was bootstrapped with a shared secret, the derived key is its join secret. Once the join secret is rotated,
+the shared secret no longer admits nodes.
 """
 
 from __future__ import annotations
@@ -33,12 +34,13 @@ _LABEL = "hivemind vouch 1"
 
 
 class Vouch(Struct, frozen=True):
-    """A node's answer.
+    """A node's statement about its cluster membership, which the HMAC authenticates.
 
     Attributes:
         member: whether the node belongs to a cluster.
-        instance: random name of an unfounded node's run, by which it recognises itself; empty for members.
-        seeds: the setting `join` of an unfounded node, sorted.
+        instance: a random id of this run of a node without a cluster, by which it recognizes its own address. Empty for
+            members.
+        seeds: the sorted `join` setting of a node without a cluster.
     """
 
     member: bool
@@ -47,13 +49,13 @@ class Vouch(Struct, frozen=True):
 
 
 def join_secret_of(shared_secret: str) -> str:
-    """The join secret, 64 hexadecimal digits. Takes about 0.1 s of CPU and 32 MiB."""
+    """Derive the join secret (64 hex digits) from the shared secret. Takes about 0.1 s of CPU and 32 MiB."""
     key = hashlib.scrypt(shared_secret.encode(), salt=_SALT, n=2**15, r=8, p=1, maxmem=2**26, dklen=32)
     return key.hex()
 
 
 def proof(join_secret: str, *, nonce: bytes, fingerprint: str, vouch: Vouch) -> bytes:
-    """The keyed hash over an answer. `fingerprint` is that of the answering node's CA."""
+    """Compute the HMAC over a response. `fingerprint` identifies the responding node's CA."""
     text = msgspec.msgpack.encode((_LABEL, nonce, fingerprint, vouch.member, vouch.instance, vouch.seeds))
     return hmac.digest(join_secret.encode(), text, "sha256")
 
@@ -72,7 +74,9 @@ class VouchAnswer(Struct, frozen=True):
 
 
 def vouching(request: Any, vouch: Vouch, token: JoinToken) -> dict[str, Any]:
-    """The answer to a stranger's request, by a node whose certificate is of the token's CA.
+    """Return the authenticated response to a peer's challenge.
+
+    This node's certificate must have been issued by the token's CA.
 
     Raises:
         PeerRefusal: the request is malformed.

@@ -1,11 +1,11 @@
 """Rolling reboots, one machine at a time: drain, reboot, wait, activate.
 
-The run is replicated and the leader drives it, so it survives the reboot of any node. A reboot request names the boot
-ID to end, so it is idempotent.
+A run's progress is in the replicated state and the leader drives it, so it survives the reboot of any node. A reboot
+request names the machine's current boot ID, which makes it idempotent.
 
-machine.py  this node's machine: its boot, and the command that reboots it
-gaps.py     what the reboot of a node would interrupt
-stages.py   what each stage of a run waits for, and what follows it
-survey.py   asks the nodes about their machines and floating addresses
-keeper.py   drives the run on the leader, and validates requests up front
+machine.py  runs on every node: reports the boot ID, and executes the reboot command
+gaps.py     predicts the downtime that rebooting a node would cause
+stages.py   the state machine of a run: what each stage waits for, and what follows it
+survey.py   queries the nodes about their machines and floating addresses
+keeper.py   the leader's controller, which drives the run and validates requests up front
 """

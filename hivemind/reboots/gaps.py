@@ -1,4 +1,4 @@
-"""What the reboot of a node would interrupt, in words for users. Pure."""
+"""Predict the downtime that rebooting a node would cause, as messages for users. Does no I/O."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_ta
 
 
 class AddressHolders(Struct, frozen=True):
-    """The nodes of one floating address.
+    """The nodes that hold, or could hold, one floating address.
 
     Attributes:
-        held: those that have it, or may have it because they do not answer.
-        fit: those that are active, and report no problem with it.
+        held: the nodes that hold it, including unresponsive nodes that might.
+        fit: the nodes that are active and report no problem with the address.
     """
 
     held: set[str]
@@ -44,7 +44,10 @@ class AddressHolders(Struct, frozen=True):
 def list_gaps(
     state: State, node_id: str, voters: Collection[str], up: Collection[str], addresses: Mapping[str, AddressHolders]
 ) -> list[str]:
-    """Return what would stop if the node were drained and rebooted now. `up` are the nodes that answer."""
+    """Describe each outage that draining and rebooting the node now would cause.
+
+    `up` lists the responsive nodes.
+    """
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     drained = draft.state
@@ -55,7 +58,7 @@ def list_gaps(
 
 
 def explain_quorum_loss(node_id: str, voters: Collection[str], up: Collection[str]) -> str:
-    """Say why the other voters are no majority; "" if they are, or if the node does not vote."""
+    """Explain why the cluster would lose its quorum without the node, or return "" if it would not."""
     others = [voter for voter in voters if voter != node_id]
     down = [voter for voter in others if voter not in up]
     if node_id not in voters or len(others) - len(down) > len(voters) // 2:
@@ -65,7 +68,7 @@ def explain_quorum_loss(node_id: str, voters: Collection[str], up: Collection[st
 
 
 def can_pass_vote(state: State, node_id: str, voters: Collection[str], up: Collection[str]) -> bool:
-    """Return whether a drain gives the node's vote to another node, as it does in a cluster of two."""
+    """Return whether a drain would transfer the node's Raft vote to another node, as in a two-node cluster."""
     heirs = (node for node in _list_others(state, node_id) if node.id in up and not node.draining)
     return node_id in voters and len(voters) < 3 and all(each in up for each in voters) and any(heirs)
 
@@ -81,7 +84,10 @@ def _list_dark_addresses(node_id: str, addresses: Mapping[str, AddressHolders]) 
 
 
 def _list_stopped_apps(state: State, node_id: str) -> Iterator[str]:
-    """Yield the apps that would have fewer replicas than their `min_available`, or none. The node drains in `state`."""
+    """Describe each app that would stop or drop below its `min_available`.
+
+    In `state`, the node must be draining.
+    """
     tasks = sorted(state.list_unfinished_tasks(node_id), key=lambda task: task.id)
     running = [each for each in tasks if each.wanted and each.status.state is TaskState.RUNNING and not each.run]
     stuck: dict[str, list[str]] = defaultdict(list)
@@ -100,7 +106,7 @@ def _name(app: App) -> str:
 
 
 def _explain_stuck(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]]:
-    """Yield the tasks that no other node would take over, each with the reason."""
+    """Yield each task that could not move to another node, with the reason."""
     movable = []
     for task in tasks:
         app = state.apps[task.app]

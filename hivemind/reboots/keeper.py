@@ -1,4 +1,4 @@
-"""Drives the run of reboots while this node leads, and checks orders beforehand."""
+"""The leader's controller for rolling reboots, which drives the current run and validates new requests."""
 
 from __future__ import annotations
 
@@ -31,11 +31,17 @@ log = structlog.get_logger()
 
 _LOOK_AGAIN_S = 1.0
 _NEW_LEADER_S = 60.0
-"""How long a new leader lets no stage time out. A lone node leads a moment before it is ready again."""
+"""The grace period after a leader change, during which no stage times out.
+
+A single node becomes the leader shortly before it is ready again.
+"""
 
 
 class RebootKeeper:
-    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+    """Drives rolling reboots. It runs on every node, but acts only on the leader.
+
+    `proposer` must submit only to this node's own Raft instance.
+    """
 
     def __init__(
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
@@ -60,7 +66,8 @@ class RebootKeeper:
         found = RebootObstacles([], [])
         if (running := find_running_reboot(state)) is not None:
             found.problems.append(f"the reboot of node {running.step.node_id} is in progress")
-        # A run that has timed out or was cancelled cannot take its order back. A run that begins there awaits it.
+        # A run that timed out or was cancelled cannot withdraw its reboot request. That is harmless only if the new run
+        # starts with the same node.
         for node_id, machine in sorted(machines.items()):
             if machine.ordered_by and not machine.failure and running is None and node_id not in node_ids[:1]:
                 found.gaps.append(f"node {node_id} was asked to reboot, and may go down at any time")
@@ -116,13 +123,16 @@ class RebootKeeper:
 
 
 def _list_up(state: State, voters: Collection[str], machines: Mapping[str, MachineStatus]) -> frozenset[str]:
-    """Return the ready nodes, without voters that have not answered: the state learns of a loss seconds later."""
+    """Return the ready nodes, except voters that did not respond.
+
+    The replicated state detects a loss seconds later.
+    """
     ready = (node.id for node in state.nodes.values() if node.status is NodeStatus.READY)
     return frozenset(node_id for node_id in ready if node_id in machines or node_id not in voters)
 
 
 def _find_obsolete_alert(state: State) -> str:
-    """Return the id of the alert about a node that was left drained, once it is active again or removed; else ""."""
+    """Return the ID of the alert about a node left drained, if that node is now active or removed, else ""."""
     run, alert = find_reboot(state), state.alerts.get(AlertKind.REBOOT_FAILED.id_of())
     if run is None or alert is None or alert.severity is not Severity.CRITICAL:
         return ""

@@ -1,4 +1,4 @@
-"""This node's machine: its boot, and the command that reboots it."""
+"""The node-local part of rolling reboots: report this machine's boot ID, and reboot it on request."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _LONGEST_OUTPUT = 300
 
 
 class MachineStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node says of its machine.
+    """A node's report about its machine.
 
     Attributes:
-        boot: differs after each reboot, and not after a restart of the daemon.
-        daemon: the run of the daemon, as in `Node.boot_id`.
-        problem: why the daemon cannot reboot the machine.
-        ordered_by: the id of the last run whose order this daemon has accepted.
-        failure: why the command of that order has failed.
+        boot: the boot ID, which changes on a reboot but not on a daemon restart.
+        daemon: the ID of this daemon process, as in `Node.boot_id`.
+        problem: why the daemon cannot reboot the machine, or "".
+        ordered_by: the ID of the last rolling reboot whose request this daemon accepted.
+        failure: why the reboot command for that request failed, or "".
     """
 
     boot: str
@@ -44,13 +44,17 @@ class MachineStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 MACHINE_STATUS = Service("machine.status", NOTHING, MachineStatus, 7.0)
 REBOOT = Service("machine.reboot", str, NOTHING)
-"""Takes the id of a run, and returns before the machine goes down."""
+"""The peer service that reboots a machine.
+
+It takes the rolling reboot's ID, and returns before the machine goes down.
+"""
 
 
 def read_boot() -> str:
-    """Return what identifies the present boot. Raises OSError.
+    """Return an ID for the current boot. Raises OSError.
 
-    System containers may keep the kernel's id across their reboots, so the start time of process 1 is part of it.
+    It includes the start time of process 1, because a system container may keep the kernel's boot ID across its own
+    reboots.
     """
     kernel = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     try:
@@ -61,12 +65,12 @@ def read_boot() -> str:
 
 
 async def run_command(command: Sequence[str]) -> str:
-    """Run the command that reboots the machine. Return why it has failed; "" if it has not."""
+    """Run the reboot command. Return an error message, or "" on success."""
     try:
         done = await trio.run_process(command, capture_stdout=True, stderr=subprocess.STDOUT, check=False)
     except OSError as error:
         return f"`{shlex.join(command)}` could not be started: {error.strerror}"
-    # The shutdown may kill the very command that began it.
+    # Treat death by a signal as success, because the shutdown may kill the command that started it.
     if done.returncode <= 0:
         return ""
     output = " ".join(done.stdout.decode(errors="replace").split())[-_LONGEST_OUTPUT:]
@@ -74,12 +78,12 @@ async def run_command(command: Sequence[str]) -> str:
 
 
 class Machine:
-    """Serves MACHINE_STATUS and REBOOT.
+    """Handles the `MACHINE_STATUS` and `REBOOT` peer services on this node.
 
     Args:
-        daemon: the run of this daemon.
-        command: the setting `reboot_command`. Without it, only a daemon that is systemd's service reboots its machine:
-            one that was started in a terminal or a container does not own the machine.
+        daemon: the ID of this daemon process.
+        command: the `reboot_command` setting. If it is empty, the daemon reboots the machine only when it runs as the
+            systemd service, because a daemon in a terminal or a container does not own the machine.
     """
 
     def __init__(
@@ -98,7 +102,10 @@ class Machine:
         nodes.serve(REBOOT, self._accept)
 
     async def run(self) -> None:
-        """Carry out the orders. The command must outlive the call that brought its order."""
+        """Execute accepted reboot requests.
+
+        This is a separate task, because the command must outlive the peer call.
+        """
         while True:
             await self._order.wait()
             self._order = trio.Event()

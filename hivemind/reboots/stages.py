@@ -1,4 +1,4 @@
-"""What each stage of a run waits for, and what follows it. Pure."""
+"""The state machine of a rolling reboot: what each stage waits for, and what follows it. Does no I/O."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _MOST_REASONS = 3
 
 
 class Observation(Struct, frozen=True, kw_only=True):
-    """What the leader has just found out about the node of a step.
+    """The leader's latest observations about the node that is being rebooted, and about the cluster.
 
     Attributes:
-        up: the nodes that are ready, have the log, and as voters have answered.
-        machine: None if the node does not answer.
-        is_overdue: whether the stage has used up its time.
+        up: the nodes that are ready and caught up with the Raft log. Voters must also have responded.
+        machine: the node's report about its machine, or None if it did not respond.
+        is_overdue: whether the current stage has timed out.
     """
 
     leader_id: str
@@ -42,14 +42,14 @@ class Observation(Struct, frozen=True, kw_only=True):
 
 
 class SendOrder(Struct, frozen=True):
-    """The machine is to be told to reboot."""
+    """The decision to send the reboot request to the machine."""
 
 
 Decision = AdvanceReboot | DelayReboot | EndReboot | SendOrder
 
 
 def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
-    """Return the next action for a run that is under way."""
+    """Return the next action for a rolling reboot that is in progress."""
     step, node = run.step, state.nodes.get(run.step.node_id)
     position = RebootPosition(run.id, step.node_id, step.stage)
     if node is None or node.status is NodeStatus.LEFT:
@@ -61,7 +61,7 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
     if step.stage == "rebooting":
         return _decide_reboot(run, position, node, seen)
     if step.stage == "recovering":
-        # With accepted gaps, no later check would notice a machine that has gone down again.
+        # If the user accepted downtime, no later check would notice that the machine went down again.
         absence = [] if node.id in seen.up else ["the node is not ready again"]
         reasons = [*absence, *_list_missing(state, step, node), *_list_awaited_addresses(step, node, seen)]
     elif problem := explain_unable(node, machine):
@@ -81,7 +81,7 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
 
 
 def explain_unable(node: Node, machine: MachineStatus | None) -> str:
-    """Say why the node cannot be rebooted now, whatever a user accepts; "" if it can."""
+    """Return why the node cannot be rebooted now, even if downtime is accepted, or "" if it can."""
     if node.status is not NodeStatus.READY:
         return f"the node is {node.status}"
     if machine is None:
@@ -116,7 +116,7 @@ def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: O
     elif run.cancelling:
         return EndReboot(position, "cancelled", "a user cancelled it", restores=True)
     else:
-        # Under a new leader, the last check may be long ago.
+        # Check the quorum again: after a leader change, the last check may be old.
         loss = "" if run.accept_gap else explain_quorum_loss(node.id, seen.voters, seen.up)
         reason = explain_unable(node, machine) or loss
         if not reason and not seen.is_overdue:
@@ -129,7 +129,10 @@ def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: O
 
 
 def _explain_unready(node: Node, machine: MachineStatus) -> str:
-    """After a quick reboot, the state may still describe the daemon from before."""
+    """Return why a rebooted node is not ready yet, or "" if it is.
+
+    After a quick reboot, the replicated state may still describe the previous daemon process.
+    """
     if node.status is not NodeStatus.READY or node.boot_id != machine.daemon:
         return "the machine is back, but its node is not ready"
     if node.obstacle is not None:
@@ -140,12 +143,12 @@ def _explain_unready(node: Node, machine: MachineStatus) -> str:
 
 
 def _list_remaining(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
-    """Yield what the drain has yet to move."""
+    """Yield a message for each container or volume that the drain still has to move."""
     progress = measure_drain_progress(state, node)
     remaining = [] if progress is None else progress.remaining
-    # The further replicas of an app wait for their turn behind the one that is blocked.
+    # An app's other replicas are queued behind its blocked replica.
     blocked_apps = {each.app for each in remaining if each.blocked and not each.volume}
-    # A successor that waits for room or for its predecessor's end will get its node.
+    # A replacement that is waiting for capacity, or for the old replica to stop, will be placed eventually.
     blocked_apps = {app for app in blocked_apps if not any(task.wait for task in state.list_app_tasks(app))}
     for each in remaining:
         task = state.tasks.get(each.task_id)
@@ -157,14 +160,14 @@ def _list_remaining(state: State, run: RebootRun, node: Node, seen: Observation)
         is_initializing = task is not None and state.is_initializing(task)
         if run.accept_gap and is_stuck and not (is_leaving or is_initializing):
             continue
-        # The successor of a broken replica may never be healthy, and the replica answers no requests.
+        # Do not wait for a broken replica: it serves no requests, and its replacement may never become healthy.
         if task is not None and not (is_leaving or is_initializing or task.serving or each.volume or each.pinned):
             continue
         yield each.message if each.volume or task is None else f"container {task.name}: {each.message}"
 
 
 def _list_duties(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
-    """Yield what the node has yet to hand over beside its containers."""
+    """Yield a message for each role the node must still hand over: floating addresses, vote and leadership."""
     for address, holders in seen.addresses.items():
         if node.id in holders.held and (holders.fit or not run.accept_gap):
             yield f"the node still holds the floating address {address}"
@@ -178,14 +181,20 @@ def _list_duties(state: State, run: RebootRun, node: Node, seen: Observation) ->
 
 
 def _list_awaited_addresses(step: RebootStep, node: Node, seen: Observation) -> Iterator[str]:
-    """The next node hands its addresses over without a gap only if this one is ready for them."""
+    """Yield a message for each floating address that the rebooted node is not ready to hold yet.
+
+    The next node can hand over its addresses without downtime only once this node is ready for them.
+    """
     for address in () if node.maintenance else step.addresses:
         if address in seen.addresses and node.id not in seen.addresses[address].fit:
             yield f"the node is not ready to hold the floating address {address}"
 
 
 def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
-    """Yield what the cluster had before the drain, still wants, and does not have again."""
+    """Yield a message for each app or volume that has not regained the replicas it had before the drain.
+
+    Replicas that are no longer desired are not counted.
+    """
     stale = [
         task
         for task in map(state.tasks.get, step.remaining)
@@ -193,7 +202,7 @@ def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
     ]
     for name, before in step.replicas.items():
         app = state.apps.get(name)
-        # A node that was out of use before stays so, and does not start again what only it can run.
+        # A node that was already in maintenance stays there, so tasks that only it can run will not restart.
         if app is None or (node.maintenance and any(task.lacks_place for task in state.list_app_tasks(name))):
             continue
         wanted = before if global_apps.plan(state, [name]) else min(before, app.spec.replicas)

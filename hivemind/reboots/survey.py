@@ -1,4 +1,4 @@
-"""Asks the nodes about their machines and floating addresses."""
+"""Query the nodes about their machines and floating addresses, for rolling reboots."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ R = TypeVar("R")
 
 
 async def ask_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
-    """Ask the nodes at once. Return the answers by node id, without the nodes that give none."""
+    """Call `service` on the nodes concurrently. Return the responses by node ID, omitting nodes that failed."""
     answers: dict[str, R] = {}
 
     async def ask(node_id: str) -> None:
@@ -38,7 +38,7 @@ async def ask_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[None
 
 
 async def survey_addresses(nodes: Nodes, state: State) -> dict[str, AddressHolders]:
-    """Return who has each floating address, and who could take it."""
+    """Return, for each floating address, the nodes that hold it and the nodes that could take it."""
     candidates = {address: list_candidates(state, row) for address, row in sorted(state.addresses.items())}
     on_lan = (node for address, each in candidates.items() if not state.addresses[address].provider for node in each)
     answers = await ask_nodes(nodes, {node.id for node in on_lan if node.holds_tasks}, ADDRESS_STATUS)

@@ -1,20 +1,20 @@
-"""Backs up, restores and repairs a cluster's state.
+"""Back up, restore and repair a cluster's replicated state.
 
-offline.py    describes and backs up a stopped node, or makes it the only voter
-repairs.py    removes an entry from a stopped node's log, or a row from its state
-backup_file.py  reads and describes a backup
-restoring.py  creates a new cluster from a backup
-export/       lists, verifies and extracts the backups of volumes
-lacks.py      lists what is missing after a restore or a recovery, and the commands that bring it back
+offline.py            inspects and backs up a stopped node, or makes it the only voter
+repairs.py            removes an entry from a stopped node's Raft log, or a row from its state
+backup_file.py        reads and summarises a backup file
+restoring.py          creates a new cluster from a backup
+export/               lists, verifies and extracts volume backups
+lacks.py              lists what is missing after a restore or a recovery, and the commands that bring it back
 
-The whole cluster in a backup repository:
+Disaster recovery of a whole cluster from a backup repository:
 
-portable_settings.py  the daemon settings in a saved state
-project_snapshot.py  stores the compose project of a recovery point for restic
-state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
-cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
+portable_settings.py  the daemon settings that are saved with the state
+project_snapshot.py   stores a recovery point's compose project, so that restic alone can restore it
+state_backups.py      uploads states and images; declared.py: detects the changes that need an upload
+cluster_plan.py       chooses the state and the recovery points; first_state.py: turns them into stack restores
 pruning.py            prunes a repository from outside its cluster
-unused_node.py        replaces the empty cluster of a plain install
-lost_images.py        reloads the images that no node holds
+unused_node.py        replaces the empty cluster of a fresh installation
+lost_images.py        reloads images that no node has any more
 progress.py           reports the progress of the restore
 """

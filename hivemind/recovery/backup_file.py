@@ -1,4 +1,4 @@
-"""Reads a backup of a cluster's state, also on macOS and Windows. All functions block."""
+"""Read a backup file of a cluster's state. Also works on macOS and Windows. All functions block."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from consensus.raft.snapshot import Snapshot, read_snapshot
 from consensus.replica import snapshot
 
 PROBLEMS = (StorageError, OSError, ValueError)
-"""The errors that mean a problem with a backup, or with the files of a stopped node."""
+"""The exception types that indicate a problem with a backup, or with a stopped node's files."""
 
 
 def describe(file: Path) -> dict[str, Any]:
-    """A summary for people. Reads and checks the whole file. Raises ValueError, OSError."""
+    """Read and verify a backup file, and return a summary for display. Raises ValueError or OSError."""
     backup, image = read(file)
     state = image.state
     return {
@@ -34,14 +34,17 @@ def describe(file: Path) -> dict[str, Any]:
 
 
 def find_date_s(image: snapshot.Image) -> float:
-    """Return the Unix time of the last change in a backup. The file has no other time, and copies lose their mtime."""
+    """Return the Unix time of the last change in a backup.
+
+    This serves as the backup's date, because the file stores no other time and copying it may change its mtime.
+    """
     cluster = image.state.cluster
     founded_s = 0.0 if cluster is None else cluster.created_at_s
     return max((session.last_used_s for session in image.sessions), default=founded_s)
 
 
 def read(file: Path) -> tuple[Snapshot, snapshot.Image]:
-    """Read and check the whole file. Raises ValueError, OSError."""
+    """Read and verify a whole backup file. Raises ValueError or OSError."""
     try:
         backup = read_snapshot(file)
         return backup, snapshot.decode(backup.state)

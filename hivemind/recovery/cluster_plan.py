@@ -1,4 +1,4 @@
-"""Reads from a repository what a cluster restore needs: one cluster state, and a recovery point for each stack."""
+"""Plan a cluster restore: choose a saved state and each stack's recovery point from a backup repository."""
 
 from __future__ import annotations
 
@@ -33,11 +33,15 @@ from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
 
 History = Sequence[tuple[Incarnation, float]]
-"""See `list_history`."""
+"""A cluster and its ancestors, each with the Unix time up to which its backups apply. See `list_history`."""
 
 
 class StackPlan(Struct, frozen=True):
-    """`contents` is None if the stack keeps the specs and secrets of the cluster state."""
+    """The restore plan for one stack.
+
+    `contents` is None if the stack keeps the specs and secrets from the cluster state, rather than those of the
+    recovery point.
+    """
 
     point: RecoveryPoint
     volumes: tuple[VolumeRestore, ...]
@@ -46,10 +50,10 @@ class StackPlan(Struct, frozen=True):
 
 
 class ClusterPlan(Struct, frozen=True, kw_only=True):
-    """What to restore.
+    """The plan for restoring a whole cluster.
 
     Attributes:
-        saved_at_s: the Unix time of the state.
+        saved_at_s: the Unix time at which the state was saved.
         blobs: the digests of the image blobs in the repository.
     """
 
@@ -64,15 +68,16 @@ class ClusterPlan(Struct, frozen=True, kw_only=True):
 async def read_plan(
     repository: Repository, *, point: str | None, cluster: str | None, host_paths: Collection[str] = ()
 ) -> ClusterPlan:
-    """Choose the state and the recovery points. A damaged stack is left out with a warning.
+    """Choose the cluster state and the recovery points to restore. A damaged stack is skipped with a warning.
 
     Args:
-        point: ``latest``, a time or a point's id; None also replays the WAL of databases.
-        host_paths: those to restore too. Of several stacks with the same one, the first one's backup is used.
+        point: ``latest``, a time or a recovery point's ID. None means the latest, and also replays the WAL of
+            databases.
+        host_paths: host paths to restore as well. If several stacks share a path, the first stack's backup is used.
 
     Raises:
         StoreError: the repository cannot be read.
-        ValueError: `point`, `cluster` or a host path selects nothing.
+        ValueError: `point`, `cluster` or a host path matches nothing.
     """
     ids, listing = await repository.list_incarnations(), await repository.list_points()
     found = [one for each in ids if (one := await saved_states.read_incarnation(repository, each))]
@@ -99,7 +104,7 @@ async def read_plan(
         own = history[0][0]
         return made.incarnation == own.lineage.id and saved_states.is_later(own.times_s, made.at_s, saved_at_s)
 
-    # A stack whose points all precede the state, and that the state lacks, was deleted.
+    # A stack was deleted if it is not in the saved state and all its recovery points are older than that state.
     for name in sorted({*list_stacks(state), *(each.name for each in points if is_later(each))}):
         try:
             chosen = nearest.get(name) or await _find_point(repository, name, history)
@@ -134,9 +139,12 @@ async def read_plan(
 
 
 def _resolve_point(wanted: str | None, points: Sequence[RecoveryPoint]) -> tuple[float, dict[str, RecoveryPoint]]:
-    """Return the time to restore, and for an id each stack's nearest point: one run backs up stacks in turn."""
+    """Return the Unix time to restore to and, if `wanted` is a point's ID, each stack's nearest recovery point.
+
+    The nearest point is used because one backup run processes the stacks one after another.
+    """
     if (limit_s := find_time_limit(wanted)) is not None:
-        # Lists show whole seconds.
+        # Round up, because listings show whole seconds.
         return math.inf if limit_s == math.inf else math.floor(limit_s) + 0.999, {}
     named = select_point(points, wanted)
     nearest_last = sorted(points, key=lambda each: -abs(each.at_s - named.at_s))
@@ -164,12 +172,13 @@ async def _find_point(repository: Repository, name: str, history: History) -> Re
 
 
 async def _predates_stack(repository: Repository, state: State, point: RecoveryPoint) -> bool:
-    """Return whether the point belongs to a deleted stack whose name was used again."""
+    """Return whether a recovery point belongs to a deleted stack whose name was later reused."""
     volumes, workloads = list_captured_volumes(state, point.name), list_workloads(state, point.name)
     created_s = [*(each.created_at_s for each in volumes), *(each.created_at_s for each in workloads)]
     if point.at_s >= min(created_s, default=0.0):
         return False
-    # The stack may have been created while a clock was ahead. A volume's creation time identifies it.
+    # Times alone may mislead, if a clock was ahead when the stack was created. Compare the volumes, which their
+    # creation times identify.
     saved = decode_contents(await repository.read_contents(point)).volumes.values()
     return {each.created_at_s for each in volumes}.isdisjoint(each.created_at_s for each in saved)
 
@@ -177,9 +186,10 @@ async def _predates_stack(repository: Repository, state: State, point: RecoveryP
 def _needs_code_of_point(
     state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore], blobs: Collection[str]
 ) -> bool:
-    """Return whether the state's newer specs and secrets may not work with the restored data.
+    """Return whether to use the recovery point's specs and secrets, because the state's newer ones may not fit.
 
-    A database that replays its WAL has the later migrations and passwords, and so needs the newer ones.
+    They may not work with the restored data, or their images may be missing. A database that replays its WAL has the
+    later migrations and passwords, and so needs the newer ones.
     """
     if not list_workloads(state, point.name):
         return False  # The user has removed the stack, and kept its volumes.
@@ -190,7 +200,10 @@ def _needs_code_of_point(
 
 
 def _reaches_state(state: State, point: RecoveryPoint, name: str) -> bool:
-    """Return whether a volume's WAL leads from the point up to the state. A restore or a major upgrade ends it."""
+    """Return whether a volume's WAL is continuous from the recovery point to the saved state.
+
+    A restore or a major upgrade breaks the continuity.
+    """
     volume = find_volume(state, point.name, name)
     if volume is None or find_archived_until_s(state, volume) != math.inf:
         return False

@@ -1,4 +1,7 @@
-"""Tells whether users have changed anything between two states, as opposed to what the cluster observes. Pure."""
+"""Detect whether users changed anything between two cluster states, to trigger a state backup. Does no I/O.
+
+Changes to observed status, as opposed to declared configuration, are ignored.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,14 @@ OBSERVED = frozenset((
     "task_volumes", "volume_groups", "storage_pools", "domain_health", "kept_copies", "discarded_copies",
     "mirror_discards", "data_transfers",
 ))  # fmt: skip
-"""The tables whose changes can wait for the hourly save. A table that is not listed counts as declared."""
+"""The status tables, whose changes can wait for the hourly backup. Any other table counts as user-declared."""
 DECLARED_FIELDS: Mapping[str, Callable[[Any], object]] = {
     "nodes": attrgetter("all_labels", "taints"),
     "stack_backups": attrgetter("settings"),
     "backup_policies": attrgetter("access", "settings"),
     **dict.fromkeys(("jobs", "pipelines", "backup_schedules"), attrgetter("spec")),
 }
-"""For tables whose rows also record routine work, the part that users declare."""
+"""For tables whose rows also hold status, a function that selects the user-declared fields."""
 
 
 def _select_all(row: object) -> object:
@@ -30,12 +33,12 @@ def _select_all(row: object) -> object:
 
 
 def select_declared(state: State) -> dict[str, Any]:
-    """Return the fields of the state that can have declarations, by name."""
+    """Return the fields of the state that can hold user-declared data, by name."""
     return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED}
 
 
 def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-    """Compare two results of `select_declared`. This reads only the rows that were written in between."""
+    """Return whether two results of `select_declared` differ. Only rows written between the two are compared."""
     if before["cluster"] != after["cluster"]:
         return True
     for name in TABLES.keys() - OBSERVED:

@@ -1,6 +1,6 @@
-"""Completes the first state of a cluster that is restored from a repository. Pure.
+"""Prepare the initial state of a cluster that is restored from a backup repository. Does no I/O.
 
-The restores of all stacks are part of that state, so no container can start before its data is there.
+The state already contains a pending restore for each stack, so no container can start before its data is restored.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _INTERRUPTED = "the cluster was restored from a backup"
 
 
 def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft) -> None:
-    """`target` is where the repository is now. Raises ValueError if a restore is refused."""
+    """Turn the saved state in `draft` into the restored cluster's initial state, following `plan`.
+
+    `target` is the repository's current location. Raises ValueError if a stack's restore is rejected.
+    """
     if (policy := draft.state.backup_policy) is not None:
         draft.put(replace(policy, access=replace(policy.access, target=target), uploads=StateUploads()))
     _end_runs(draft)
@@ -64,7 +67,10 @@ def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], n
 
 
 def _hold_anonymous_users(draft: Draft, stack: str) -> None:
-    """Record a failed restore for apps whose anonymous volumes are lost. Unlike named ones, these would start empty."""
+    """Record a failed restore, to block apps whose anonymous volumes are lost.
+
+    Unlike apps with named volumes, they would otherwise start with empty data.
+    """
     state = draft.state
     lost = (each.name for each in list_captured_volumes(state, stack))
     if not (held := state.find(lookups.APP_VOLUMES_BY_VOLUME, *lost)):
@@ -90,7 +96,10 @@ def list_restored_volumes(plan: ClusterPlan) -> set[str]:
 
 
 def _end_runs(draft: Draft) -> None:
-    """The lost cluster has probably finished these runs after saving its state, and begun those that were due."""
+    """End all unfinished job, pipeline and backup runs, and skip the scheduled runs that were missed.
+
+    The lost cluster probably finished these runs after it saved its state, and started the ones that were due.
+    """
     state = draft.state
     for _, job in sorted(state.jobs.items()):
         draft.put_job(replace(job, scheduled_until_s=draft.time_s))
@@ -107,7 +116,10 @@ def _end_runs(draft: Draft) -> None:
 
 
 def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
-    """Forget snapshots, and let the volumes that were not meant to have a backup start empty. Only records change."""
+    """Remove snapshot records, and reset volumes that were not meant to be backed up, so they start empty.
+
+    Only the replicated state changes; no files are touched.
+    """
     before = plan.image.state
     needed = {each.name for stack in list_stacks(before) for each in list_captured_volumes(before, stack)}
     needed |= list_restored_volumes(plan) | {each.spec.volume for each in before.backup_schedules.values()}
@@ -115,7 +127,7 @@ def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
         if (owner := draft.state.volumes.get(copy.volume)) is None or owner.node_id != copy.node_id:
             copy_record.forget_live(draft, copy)
     for name, row in sorted(draft.state.volumes.items()):
-        # A volume whose change is refused stays missing, and is listed for the user.
+        # If the change is rejected, the volume stays missing and is reported to the user.
         if row.snapshot:
             volume.delete(draft, DeleteVolume(name))
         elif row.type == "local" and name not in needed:
@@ -130,9 +142,12 @@ def _suspend_schedules(draft: Draft) -> None:
 
 
 def merge_labels(state: State) -> dict[str, str]:
-    """Return the labels for the one node that stands in for all lost ones. In a conflict, the first node's value wins.
+    """Merge the labels of all lost nodes for the single node that replaces them.
 
-    Hivemind's own labels reserve a node for a tenant or weaken its isolation, so they count only if all nodes agree.
+    The first node wins a conflict.
+
+    Hivemind's own labels can reserve a node for a tenant or weaken its isolation, so they are kept only if all nodes
+    agree.
     """
     nodes = [node.all_labels for _, node in sorted(state.nodes.items(), reverse=True)]
     return {

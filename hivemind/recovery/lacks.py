@@ -1,4 +1,7 @@
-"""Lists what a cluster lacks after it has lost machines for good, each with the command that brings it back. Pure."""
+"""List what is missing after a cluster permanently lost machines, with commands to restore each item.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +31,17 @@ _Row = TypeVar("_Row", Volume, ClusterImage, Secret)
 
 
 class Lack(Struct, frozen=True):
-    """Something that is missing, and a command for it. Words in capitals are for the user to fill in."""
+    """A description of a missing resource, and the command that restores it.
+
+    Words in capitals are placeholders.
+    """
 
     what: str
     command: str
 
 
 def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[Lack]:
-    """List what was only on the nodes of `state` other than `remaining`: data, images, labels and taints."""
+    """List the data, images, labels and taints that existed only on nodes other than `remaining`."""
     for _, volume in _list_lasting(state, state.volumes):
         if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
             yield _describe_volume(state, volume)
@@ -55,7 +61,7 @@ def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[L
 
 
 def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[str]) -> Iterator[Lack]:
-    """List the data that a new cluster lacks, although its repository restores `volumes` and has these image blobs."""
+    """List what a restored cluster is still missing, given the `volumes` and image `blobs` in its repository."""
     for name, volume in sorted(state.volumes.items()):
         if volume.is_bound and volume.node_id is not None and name not in volumes:
             if volume.type == "local" and find_recovery(state, volume, without_node=True, is_outdated=True) is None:
@@ -75,7 +81,7 @@ def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[st
 
 
 def list_included_paths(state: State, restored: Collection[str]) -> Iterator[Lack]:
-    """List the host paths that have backups, apart from the `restored` ones."""
+    """List the host paths that have backups but are not among the `restored` paths."""
     for stack, row in sorted(state.stack_backups.items()):
         for path in sorted(row.settings.included.difference(restored)):
             command = _command("backup restore", stack, "--host-path", path, "--only-host-paths")
@@ -83,7 +89,10 @@ def list_included_paths(state: State, restored: Collection[str]) -> Iterator[Lac
 
 
 def list_unplaceable(state: State, labels: Mapping[str, str]) -> Iterator[Lack]:
-    """List the apps whose constraints rule out a node with `labels`. Its architecture is not known yet."""
+    """List the apps whose node affinity excludes a node with `labels`.
+
+    Architecture is ignored, as it is not known yet.
+    """
     for name, app in sorted(state.apps.items()):
         terms: Sequence[Term] = ()
         # An app with an invalid constraint did not run before, either.
@@ -125,7 +134,7 @@ def _describe_volume(state: State, volume: Volume) -> Lack:
     elif recovery.kind == "files":
         first = command("volume backup-schedule restore", recovery.schedule_name, "--node", "NODE")
     else:
-        # The app loads a dump, and needs a volume to start.
+        # A dump is loaded by the running app, which needs an empty volume to start.
         first, load = (
             command("volume reset", name),
             command("volume backup-schedule restore", recovery.schedule_name),
@@ -135,7 +144,7 @@ def _describe_volume(state: State, volume: Volume) -> Lack:
 
 
 def list_lost_with_identity(state: State) -> Iterator[Lack]:
-    """List what depended on the id and the CA of the cluster of `state`, which a restored cluster does not have."""
+    """List what depended on the old cluster's ID and CA, which a restored cluster does not keep."""
     if domains := sorted(short(name) for name, row in state.certificates.items() if row.source == "cluster"):
         what = f"the trust of clients in {', '.join(domains)}, whose new certificates are from the new CA"
         yield Lack(what, "hivemind admin ca > ca.pem")
@@ -148,7 +157,7 @@ def list_lost_with_identity(state: State) -> Iterator[Lack]:
 
 
 def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack]:
-    """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot obtain by itself."""
+    """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot regenerate."""
     lost = {key for key, row in state.data_keys.items() if not _opens(row.key_sealed, member_keys)}
     for name, secret in _list_lasting(state, state.secrets):
         if state.secret_versions[version_id(name, secret.version)].data_key in lost:
@@ -184,7 +193,7 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
 
 
 def _list_lasting(state: State, rows: Mapping[str, _Row]) -> list[tuple[str, _Row]]:
-    """Return the sorted rows, without the temporary copies that a restore test makes."""
+    """Return the rows sorted by key, excluding the temporary copies made by restore tests."""
     return [(key, row) for key, row in sorted(rows.items()) if not state.is_restore_test(row.namespace)]
 
 

@@ -1,4 +1,4 @@
-"""On the leader: reloads images that no node holds from the backup repository, as after a cluster restore."""
+"""On the leader, reload lost images from the backup repository, as after a cluster restore."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Describes and backs up a stopped node's data-dir, or makes the node lead alone. All functions block.
+"""Offline tools for a stopped node's data directory: inspect it, back it up, or make it the only voter.
 
-They also work if entries of the log cannot be applied: the state is then that of all other entries.
+All functions block. They work even if some Raft log entries cannot be applied, by skipping those entries.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMis
 
 
 class Replay(Struct, frozen=True):
-    """A copy of a node's replica, and the entries that it lacks because they cannot be applied."""
+    """The result of replaying a node's Raft log: the state machine, and the entries that could not be applied."""
 
     fsm: StateMachine
     failed: list[FailedEntry]
 
 
 class Description(Struct, frozen=True):
-    """A stopped node.
+    """A report on a stopped node.
 
     Attributes:
-        summary: for people, by the names of its lines.
-        failed: the entries of its log that cannot be applied.
-        elsewhere: what only the other nodes of its cluster have.
+        summary: values for display, keyed by their labels.
+        failed: the log entries that cannot be applied.
+        elsewhere: the resources that exist only on the cluster's other nodes.
     """
 
     summary: dict[str, Any]
@@ -46,7 +46,7 @@ class Description(Struct, frozen=True):
 
 
 def describe(data_dir: Path) -> Description:
-    """Raises `backup_file.PROBLEMS`."""
+    """Inspect a stopped node's data directory. Raises `backup_file.PROBLEMS`."""
     raft_dir = find_raft_dir(data_dir)
     about: dict[str, Any] = msgspec.to_builtins(offline.inspect(raft_dir))
     replayed = replay_entries(*offline.read(raft_dir))
@@ -64,7 +64,7 @@ def describe(data_dir: Path) -> Description:
 
 
 def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
-    """Write the state at the end of the log to `file`. Returns the entries that it lacks.
+    """Write the state at the end of the log to `file`, and return the entries that could not be applied.
 
     Raises `backup_file.PROBLEMS`.
     """
@@ -76,15 +76,21 @@ def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
 
 
 def recover(data_dir: Path) -> Description:
-    """See `consensus.raft.offline.make_sole_voter`. Raises `backup_file.PROBLEMS`."""
-    # First, so that nothing changes if this version cannot read the state.
+    """Make the stopped node the cluster's only voter, and return a report on it.
+
+    See `consensus.raft.offline.make_sole_voter`. Raises `backup_file.PROBLEMS`.
+    """
+    # Replay first, so that nothing is changed if this version cannot read the state.
     replay(find_raft_dir(data_dir))
     offline.make_sole_voter(find_raft_dir(data_dir))
     return describe(data_dir)
 
 
 def renew_certificate(data_dir: Path, now_s: float) -> Identity:
-    """Give the node a new certificate, and return its identity. `now_s` is Unix time. Raises `backup_file.PROBLEMS`."""
+    """Issue a new certificate for the node, and return its identity. Raises `backup_file.PROBLEMS`.
+
+    `now_s` is the Unix time.
+    """
     cluster = replay(find_raft_dir(data_dir)).state.cluster
     if cluster is None:
         raise ValueError(f"the log in {data_dir} has no cluster yet: start the daemon with --join and --token")
@@ -98,7 +104,7 @@ def renew_certificate(data_dir: Path, now_s: float) -> Identity:
 
 
 def find_raft_dir(data_dir: Path) -> Path:
-    """Return the folder of the log in `data_dir`, which may be that folder itself."""
+    """Return the Raft directory inside `data_dir`, or `data_dir` itself if it has none."""
     return data_dir / "raft" if (data_dir / "raft").is_dir() else data_dir
 
 
@@ -108,10 +114,10 @@ def replay(raft_dir: Path) -> StateMachine:
 
 
 def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Replay:
-    """Apply `entries` to the state of `snapshot`, and pass over those that fail.
+    """Apply `entries` on top of `snapshot`, skipping entries that fail.
 
     Raises:
-        ValueError: the snapshot cannot be read, or it or an entry is of a newer version.
+        ValueError: the snapshot cannot be read, or the snapshot or an entry comes from a newer version.
     """
     fsm, failed = StateMachine(), list[FailedEntry]()
     if snapshot is not None:

@@ -1,4 +1,4 @@
-"""Carries daemon settings from a lost cluster to its replacement, such as `tls: required`."""
+"""Carry daemon settings, such as `tls: required`, from a lost cluster to its replacement."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ PORTABLE = (
     *("trivy_db_repository", "trivy_java_db_repository", "log_level", "log_format", "preset"),
     *("leader_wait", "restart_grace", "lost_after", "voter_grace", "deploy_watch", "offline_start_after"),
 )
-"""All other settings describe a machine, name its files or programs, or apply only to a node's first start."""
+"""The settings to carry over. All others are specific to a machine, or apply only to a node's first start."""
 
 
 def collect(config: DaemonConfig) -> dict[str, str]:
     """Return the portable settings that differ from their defaults."""
     if config.tls_cert is not None:
-        # The certificate's files are lost with the machine, but the API must not start to accept plain HTTP.
+        # The certificate files are lost with the machine, but the restored API must still reject plain HTTP.
         config = replace(config, tls="required")
     defaults = DaemonConfig(data_dir=config.data_dir, advertise=config.advertise)
     return {
@@ -43,7 +43,7 @@ def _format(value: object) -> str:
 
 
 def add_missing(settings: Mapping[str, str], file: Path) -> dict[str, str]:
-    """Append the settings that `file` does not set, and return those that could not be added.
+    """Append to the config `file` the settings that it lacks, and return any that could not be added.
 
     Raises:
         ConfigError, OSError: the file cannot be read or written.

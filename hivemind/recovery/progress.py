@@ -1,4 +1,7 @@
-"""Tells `admin wait-restored` how far a cluster restore has come. It needs no login, only the node's data directory."""
+"""Report the progress of a cluster restore to `admin wait-restored`.
+
+This needs no login, only access to the node's data directory.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,10 @@ SERVICE = "recovery.progress"
 
 
 class StackProgress(Struct, frozen=True):
-    """`is_busy`: whether the cluster is still fetching or starting the stack, which it ends by its own deadlines."""
+    """The restore progress of one stack.
+
+    `is_busy` is True while the cluster is still fetching or starting the stack. That work has its own timeouts.
+    """
 
     name: str
     message: str
@@ -35,7 +41,7 @@ class Progress(Struct, frozen=True):
 
 
 async def fetch_progress(data_dir: Path) -> Progress:
-    """Raises as `call_own_daemon`."""
+    """Fetch the restore progress from the daemon of `data_dir`. Raises the same errors as `call_own_daemon`."""
     return msgspec.convert(await call_own_daemon(data_dir, SERVICE, {}), Progress)
 
 
@@ -59,7 +65,10 @@ def _measure_stack(state: State, name: str, apps: list[App], is_loading_images: 
 
 
 def _explain_down(state: State, app: App) -> str:
-    """One replica is enough: the others may need the nodes that were lost."""
+    """Return why an app is not running, or "" if it is.
+
+    One serving replica is enough, because the others may need the nodes that were lost.
+    """
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and not task.run]
     if not tasks or any(task.has_completed or state.serves(task) for task in tasks):
         return ""

@@ -1,4 +1,4 @@
-"""Adds the stack's compose project to a recovery point, so that restic alone can restore the application."""
+"""Add a stack's compose project to a recovery point, so that restic alone can restore the application."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from runtime.volumes.backups.store import StoreError
 
 
 async def add_project(repository: Repository, point: RecoveryPoint, contents: bytes) -> tuple[RecoveryPoint, str]:
-    """Return the point with its project snapshot, and a warning or "". Raises StoreUnavailable.
+    """Write the project snapshot, and return the updated recovery point and a warning or "".
+
+    Raises StoreUnavailable.
 
     Hivemind's own restores do not need the snapshot, so the backup succeeds without it.
     """

@@ -1,7 +1,8 @@
-"""Prunes a repository from outside its cluster, whose own S3 key cannot delete.
+"""Prune a backup repository from outside its cluster, for a cluster whose own S3 key may not delete.
 
-The cluster keeps running meanwhile. Its newest saved state says what to keep, and stands for the present: whatever was
-begun after it stays. The packs are safe for the same reason as under a former leader's prune.
+The cluster keeps running meanwhile. Its newest saved state determines what to keep, and that state's time counts as the
+present: anything started later is kept. The repository's packs are safe for the same reason as when a former leader is
+still pruning.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _KEEP_ALL = PointRetention(last=sys.maxsize)
 
 
 class PruneResult(Struct, frozen=True, kw_only=True):
-    """What was pruned of one stack, or without a `stack`, of the cluster's states and images."""
+    """The result of pruning one stack or, if `stack` is empty, the cluster's saved states and images."""
 
     cluster: str
     stack: str = ""
@@ -50,14 +51,16 @@ class PruneResult(Struct, frozen=True, kw_only=True):
 async def prune_repository(
     repository: Repository, *, delete: Collection[str] = (), dry_run: bool = False
 ) -> AsyncGenerator[PruneResult, None]:
-    """Prune each current cluster. An error in one stack does not stop the others.
+    """Prune the backups of each cluster that has not been replaced by a restore, yielding a result per stack.
+
+    An error in one stack does not stop the others.
 
     Args:
-        delete: the ids of recovery points to delete even if they have not expired.
+        delete: the IDs of recovery points to delete even if they have not expired.
 
     Raises:
-        StoreError: also if the credentials cannot delete.
-        ValueError: `delete` has an unknown point.
+        StoreError: the repository is unusable, or the credentials are not allowed to delete.
+        ValueError: `delete` contains an unknown recovery point.
     """
     listing = await repository.list_points() if delete else PointListing([], {})
     points: list[RecoveryPoint | Unlisted] = [*listing.points]
@@ -71,7 +74,7 @@ async def prune_repository(
         await repository.probe()
     found, errors = await saved_states.read_incarnations(repository)
     if errors:
-        # An unreadable cluster may be restoring the points of any other.
+        # Stop, because a cluster whose state is unreadable might be restoring another cluster's recovery points.
         raise RepositoryDamaged("; ".join(f"cluster {name}: {error}" for name, error in errors.items()))
     prunes, in_use = [], set[str]()
     for cluster in list_current(found):
@@ -113,7 +116,7 @@ class _ClusterPrune:
         self._saved_s, self._delete, self._is_dry = saved_s, delete, dry_run
 
     async def prune_stack(self, stack: str, in_use: Set[str]) -> PruneResult:
-        """Apply the retention to a stack. `in_use` are the points that any cluster is restoring."""
+        """Apply the retention policy to a stack. `in_use` holds the recovery points that any cluster is restoring."""
         try:
             return await self._prune_stack(stack, in_use)
         except StoreError as error:
@@ -138,7 +141,8 @@ class _ClusterPrune:
                 await repository.remove_point(point)
             running = get_stack_backup(state, stack).running
             before_s = saved_s if running is None else min(saved_s, running.started_at_s)
-            # A point that is completed meanwhile must not expire others: nothing has compared it with them.
+            # Protect all unexpired points, so that a point completed in the meantime, which was never compared with
+            # them, cannot expire them.
             protect.update(each.id for each in points if each.id not in expired)
             pruned = await repository.prune(stack, keep, before_s=before_s, protect=protect)
             expired, freed_bytes = pruned.points, pruned.freed_bytes
@@ -158,7 +162,7 @@ class _ClusterPrune:
         )
 
     def _choose_retention(self, stack: str) -> tuple[PointRetention, str]:
-        """Return why nothing expires, too."""
+        """Return the retention policy for a stack, and a message that explains why nothing expires, if so."""
         if (policy := self.state.backup_policy) is None or not is_covered(self.state, stack):
             return (
                 _KEEP_ALL,
@@ -170,7 +174,7 @@ class _ClusterPrune:
 
     async def _prune_wal(self, stack: str) -> None:
         for volume in await self.repository.open_folder(WAL, stack).list_folders():
-            # In this order, no base is listed without its recovery point.
+            # List the WAL first, so that no base backup is listed without its recovery point.
             names = await (folder := self.repository.open_folder(WAL, stack, volume)).list_sizes()
             bases = select_bases(list_snapshots(await self.repository.list_all_points(stack), volume))
             lines = {each.line for each in list_live_copies(self.state, qualified(stack, volume))}
@@ -179,11 +183,12 @@ class _ClusterPrune:
             )
 
     async def prune_shared(self, earlier: Sequence[RecoveryPoint]) -> PruneResult:
-        """`earlier` are the recovery points from before this prune."""
+        """Delete old cluster states and unused image blobs. `earlier` lists the recovery points before this prune."""
         repository = self.repository
         try:
             points = await repository.list_all_points()
-            # A blob that no point has ever had may be one that a running backup has just uploaded.
+            # Consider only blobs that a recovery point has used. Any other may have just been uploaded by a running
+            # backup.
             unused = {digest for point in earlier for digest in point.image_blobs}
             needed = {digest for point in points for digest in point.image_blobs}
             versions = (each for row in self.state.cluster_images.values() for each in row.versions)
@@ -200,9 +205,10 @@ class _ClusterPrune:
 def list_expired_wal(
     names: Collection[str], bases: Sequence[BackupName], lines: Collection[str], saved_s: float
 ) -> list[str]:
-    """Return the objects of one volume that no base backup needs. `lines` are those of its data at `saved_s`.
+    """Return the names of one volume's WAL objects that no base backup needs.
 
-    A history that may be the present one keeps its WAL even without a base backup, which may be on its way.
+    `lines` are the lineages of the volume's data at the time `saved_s`. A history that may still be current keeps its
+    WAL even without a base backup, because one may be in progress.
     """
     damaged = (each.entry for each in filter(None, map(parse_damage, names)))
     catalog = Catalog(filter(None, map(parse_entry, names)), bases, damaged)

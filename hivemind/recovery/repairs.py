@@ -1,7 +1,10 @@
-"""Takes an entry out of a stopped node's log, or a row out of its state. All functions block.
+"""Repair a stopped node by removing an entry from its Raft log, or a row from its state.
 
-A repair is made on each node, and has the same effect on all, whatever the lengths of their logs. All other entries
-stay. A node whose log ends before the place of the repair needs none: it gets what it lacks from the repaired nodes.
+All functions block.
+
+The operator runs the repair on each node. It has the same effect on all of them, whatever the length of their logs, and
+keeps all other entries. A node whose log ends before the repaired position needs no repair, because it catches up from
+the repaired nodes.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ _FROM_THE_OTHERS = "the node gets the rest from the others"
 
 
 class Position(Struct, frozen=True):
-    """An entry of the log. Logs that have the same index and term agree up to there."""
+    """The position of a Raft log entry. Two logs with the same index and term are identical up to that entry."""
 
     index: int
     term: int
@@ -34,13 +37,13 @@ class Position(Struct, frozen=True):
 
 
 class Repair(Struct, frozen=True, kw_only=True):
-    """What a repair did on one node.
+    """The result of a repair on one node.
 
     Attributes:
-        message: what was changed, or why nothing had to be.
-        copy: the folder with the files from before; None if nothing was changed.
+        message: what was changed, or why no change was needed.
+        copy: the folder with a backup of the original files, or None if nothing was changed.
         failed: the entries that still cannot be applied.
-        position: where a row was dropped.
+        position: the log position at which a row was dropped.
     """
 
     message: str
@@ -50,7 +53,7 @@ class Repair(Struct, frozen=True, kw_only=True):
 
 
 def explain_way_out(entry: FailedEntry, data_dir: Path) -> str:
-    """Say why a daemon cannot go on, and what the operator can do."""
+    """Explain why the daemon cannot continue past a failed log entry, and what the operator can do about it."""
     if entry.is_newer:
         return str(entry)
     command = f"hivemind admin skip-entry {entry.index} --from {shlex.quote(str(data_dir))}"
@@ -61,7 +64,7 @@ def explain_way_out(entry: FailedEntry, data_dir: Path) -> str:
 
 
 def skip_entries(data_dir: Path, indexes: Sequence[int]) -> Repair:
-    """Replace entries that cannot be applied, and the repetitions of their commands, by empty ones.
+    """Replace log entries that cannot be applied, and any retries of their commands, with empty entries.
 
     Raises:
         ValueError: one of the entries can be applied, so other nodes may have applied it. Nothing was changed.
@@ -98,10 +101,10 @@ def _explain_absence(log: StoppedLog, index: int) -> str:
 
 
 def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repair:
-    """Remove a row from the state, as of the committed entry `at`; by default the newest that this node knows of.
+    """Remove a row from the state as of the committed entry `at`, by default this node's latest one.
 
     Raises:
-        ValueError: the row cannot be dropped there. Nothing was changed.
+        ValueError: the row cannot be dropped at that position. Nothing was changed.
         StorageError, OSError
     """
     raft_dir = find_raft_dir(data_dir)
@@ -127,7 +130,7 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
         position = Position(index, term)
         is_repeated = index == snapshot_index and (at is not None or log.first_index < index)
         if is_repeated and table in DROPPABLE and find_key(image, table, key) is None:
-            # An earlier run may have been interrupted between the snapshot and the log.
+            # An earlier run may have been interrupted after writing the snapshot but before updating the log.
             log.replace_state(index, snapshot.encode(image))
             return Repair(message=f"Nothing to do: {table} has no row {key!r} any more.", position=position)
         changed = remove_row(image, table, key)
@@ -137,7 +140,7 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
 
 
 def _keep_copy(log: StoppedLog, raft_dir: Path, repair: str) -> Path:
-    """Copy the log's folder to a new one beside it, such as ``raft.before-skip-19``."""
+    """Back up the Raft directory to a new sibling folder, such as ``raft.before-skip-19``."""
     raft_dir = raft_dir.resolve()
     names = (f"{raft_dir.name}.before-{repair}{f'.{number}' if number else ''}" for number in itertools.count())
     folder = next(path for path in map(raft_dir.with_name, names) if not path.exists())

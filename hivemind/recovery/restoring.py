@@ -1,4 +1,4 @@
-"""Begins a new cluster with a backup. All functions block."""
+"""Create a new cluster from a backup of the replicated state. All functions block."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from hivemind.recovery.lacks import Lack, list_lost_with_identity, list_lost_wit
 
 
 class Restoration(Struct, frozen=True, kw_only=True):
-    """The new cluster.
+    """A summary of a restored cluster.
 
     Attributes:
         date_s: the Unix time of the last change in the backup.
-        admin_password: set where a new one was generated.
-        network: its address ranges and encryption, which are those of the backup.
-        unreadable: the values that it cannot decrypt.
-        lacks: what else a backup does not bring back.
+        admin_password: the new admin password, if one was generated.
+        network: the cluster's address ranges and encryption, taken from the backup.
+        unreadable: the values that the new cluster cannot decrypt.
+        lacks: other resources that the backup does not restore.
     """
 
     cluster: str
@@ -52,7 +52,10 @@ class Restoration(Struct, frozen=True, kw_only=True):
 
 
 class NewCluster(Struct, frozen=True):
-    """A cluster that is not on disk yet. `before` is the state in the backup, and `image` has the first new one."""
+    """A restored cluster that has not been written to disk yet.
+
+    `before` is the state in the backup, and `image` holds the new cluster's initial state.
+    """
 
     before: State
     image: snapshot.Image
@@ -68,14 +71,14 @@ class NewCluster(Struct, frozen=True):
 def restore(
     file: Path, data_dir: Path, *, node_id: str, key_from: Path | None = None, reset_admin: bool = False
 ) -> Restoration:
-    """Creates in `data_dir` the first node of a new cluster, whose state is that of the backup.
+    """Create the first node of a new cluster in `data_dir`, with the state from the backup `file`.
 
-    The new cluster has its own CA, join token and epoch, and the settings of the backup.
+    The new cluster gets its own CA, join token and epoch, and keeps the backup's settings.
 
     Args:
-        key_from: the data-dir of a member of the old cluster, or a copy of its `identity`. Its key opens the secrets
-            that are sealed in the backup; without it they are lost.
-        reset_admin: replaces the admin of the backup by one with a new password.
+        key_from: the data directory of a member of the old cluster, or a copy of its `identity`. Its key decrypts the
+            secrets in the backup. Without it, they are lost.
+        reset_admin: whether to replace the backup's admin with one that has a new password.
 
     Raises:
         ValueError: the backup or `data_dir` cannot be used.
@@ -101,7 +104,7 @@ def make_cluster(
     rehearsal: bool = False,
     prepare: Callable[[Draft], None] | None = None,
 ) -> NewCluster:
-    """Found a cluster in memory; see `restore_image`. Raises ValueError."""
+    """Bootstrap a new cluster in memory from a backup's state. See `restore_image`. Raises ValueError."""
     founding = run_interruptible(_found, node_id, member_keys)
     cluster = replace(founding.command.cluster, rehearsal=rehearsal)
     admin = founding.command.admin if reset_admin else None
@@ -110,10 +113,11 @@ def make_cluster(
 
 
 def write_node(new: NewCluster, data_dir: Path, *, term: int, labels: dict[str, str]) -> None:
-    """Raises StorageMisused, OSError."""
+    """Write the new cluster's first node to `data_dir`. Raises StorageMisused or OSError."""
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if isinstance(first_steps.load(data_dir), StartFromBackup):
-        # An earlier restore was interrupted, such as by a full disk: a whole one has an identity.
+        # Clean up after an earlier restore that was interrupted, for example by a full disk. A completed one would have
+        # an identity.
         shutil.rmtree(data_dir / "raft", ignore_errors=True)
     first_steps.save(data_dir, StartFromBackup(new.previous.id, labels))
     offline.begin(data_dir / "raft", new.identity.node_id, snapshot.encode(new.image), index=new.image.index, term=term)

@@ -1,4 +1,4 @@
-"""On the leader: keeps the cluster state and the cluster's images in the backup repository."""
+"""A leader task that continuously backs up the cluster's state and images to the backup repository."""
 
 from __future__ import annotations
 
@@ -39,17 +39,23 @@ from runtime.volumes.backups.store import StoreError
 log = structlog.get_logger()
 
 CHECK_S = 30.0
-"""Changes are collected for this time, so that a busy cluster does not upload its state continuously."""
+"""How long changes are batched, so that a busy cluster does not upload its state continuously."""
 WATCH_S = 300.0
-"""How often the repository is checked for another copy of this cluster, and for saved states that have disappeared."""
+"""How often to check the repository for another running copy of this cluster, and for missing saved states."""
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
 _RESUMED_FAILURES = 7 * 24
-"""Failed backups are retried hourly, so their uploads are kept for a week."""
+"""The number of failures for which a backup's partial uploads are kept.
+
+Retries are hourly, so this is a week.
+"""
 
 
 class StateBackups:
-    """`open_repository` opens the policy's repository. `settings` are the daemon settings to save."""
+    """Uploads the cluster's state and images, and prunes old ones.
+
+    `open_repository` opens the backup policy's repository. `settings` are the daemon settings to save with the state.
+    """
 
     def __init__(
         self,
@@ -70,7 +76,7 @@ class StateBackups:
         self._due_s = -math.inf
 
     async def lead(self, _term: int) -> None:
-        """Run until cancelled, and start over whenever the policy names another repository or other credentials."""
+        """Run until cancelled, restarting whenever the backup policy's repository or credentials change."""
         while True:
             access = self._get_access()
             async with trio.open_nursery() as nursery:
@@ -95,7 +101,7 @@ class StateBackups:
         return self._get_access() != access
 
     def _find_request(self) -> int:
-        """Return the number of the upload that `backup run` waits for; 0 if there is none."""
+        """Return the number of the upload that `backup run` is waiting for, or 0 if there is none."""
         policy = self._fsm.state.backup_policy
         return policy.uploads.requested if policy and policy.uploads.requested > policy.uploads.handled else 0
 
@@ -127,7 +133,7 @@ class StateBackups:
     async def _save_state(self) -> None:
         if exposure := explain_exposure(self._fsm.state):
             raise StoreError(exposure)
-        # Read together, because a rotation replaces the keys.
+        # Read the state and the keys together, because a key rotation could otherwise come between them.
         encode, keys, at_s = self._fsm.image(), tuple(self._member_keys.all), clock.now_s()
         compressed = await trio.to_thread.run_sync(lambda: saved_states.compress(encode()))
         saved = SavedState(compressed=compressed, member_keys=keys, settings=self._settings)
@@ -164,7 +170,8 @@ class StateBackups:
             state = self._fsm.state
             return digest in needed or state.stack_backups is not backups or state.cluster_images is not images
 
-        # The point of a running backup is not listed yet, and the next attempt of a failed upload resumes it.
+        # Do not prune during a backup, whose recovery point is not listed yet, or while a failed upload may still be
+        # resumed.
         state = self._fsm.state
         if not any(row.running or _is_retried(state, row) for row in backups.values()):
             await ImageBlobs(repository).require_listed(points)
@@ -175,11 +182,12 @@ class StateBackups:
             try:
                 problem = describe_duplicate(self._get_lineage(), await self._list_others(), clock.now_s())
             except StoreError as error:
-                # The uploads raise the alert about an unreachable repository.
+                # No alert here: the upload tasks already raise one for an unreachable repository.
                 log.info("other_clusters_not_checked", reason=str(error))
             else:
                 if problem is not None and AlertKind.TARGET_SHARED.id_of(_STATE) not in self._fsm.state.alerts:
-                    self._due_s = -math.inf  # A new state shows the other cluster that this one is running.
+                    # Upload a new state, so that the other cluster sees that this one is running.
+                    self._due_s = -math.inf
                 await self._set_alert(AlertKind.TARGET_SHARED, _STATE, problem)
             await trio.sleep(WATCH_S)
 
@@ -191,7 +199,7 @@ class StateBackups:
                 if not await saved_states.list_times_s(repository, repository.incarnation, exact=False):
                     self._due_s = -math.inf
             except StoreError as error:
-                # The uploads raise the alert about an unreachable repository.
+                # No alert here: the upload tasks already raise one for an unreachable repository.
                 log.info("saved_states_not_checked", reason=str(error))
 
     async def _list_others(self) -> list[Incarnation]:
@@ -201,7 +209,7 @@ class StateBackups:
         return [each for each in found if each is not None]
 
     async def _attempt(self, subject: str, headline: str, work: Callable[[], Awaitable[None]]) -> str:
-        """Return the error of `work`, or "". The second error in a row raises an alert."""
+        """Run `work`, and return its error message or "". The second consecutive error raises an alert."""
         try:
             await work()
         except StoreError as error:

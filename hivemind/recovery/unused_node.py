@@ -1,4 +1,7 @@
-"""Makes room for a restore on a machine where a plain install has founded an empty cluster. All functions block."""
+"""Move aside the empty cluster that a fresh installation bootstrapped, to make way for a restore.
+
+All functions block.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ _USER_TABLES = (
 
 
 def require_unused(data_dir: Path) -> None:
-    """Check that `data_dir` has no cluster, or an empty one. Its daemon may be running.
+    """Check that `data_dir` contains no cluster, or only an empty one. Its daemon may be running.
 
     Raises:
         ValueError: the cluster is in use.
@@ -31,7 +34,7 @@ def require_unused(data_dir: Path) -> None:
         return
     if isinstance(first_steps.load(data_dir), first_steps.StartFromBackup):
         return  # The node of an earlier restore has never become ready.
-    # A running daemon locks its files, and must not be stopped before it is known to be unused.
+    # Work on a copy: a running daemon locks its files, and must not be stopped until it is known to be unused.
     with tempfile.TemporaryDirectory() as folder:
         state = offline.replay(shutil.copytree(data_dir / "raft", Path(folder, "raft"))).state
     if uses := _list_uses(state):
@@ -48,12 +51,12 @@ def _list_uses(state: State) -> list[str]:
 
 
 def set_aside(data_dir: Path) -> None:
-    """Move the files of an unused cluster into a new folder. The caller holds the directory's lock.
+    """Move the files of an unused cluster into a new subfolder. The caller must hold the directory's lock.
 
-    Raises as `require_unused`.
+    Raises the same errors as `require_unused`.
     """
     require_unused(data_dir)
-    # In this order, `require_unused` also accepts what an interruption leaves behind.
+    # This order ensures that `require_unused` still accepts the directory after an interruption.
     names = ("identity", "membership", known_peers.FILE, "raft", first_steps.FILE)
     if not (paths := [data_dir / name for name in names if (data_dir / name).exists()]):
         return

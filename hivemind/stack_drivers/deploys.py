@@ -1,4 +1,4 @@
-"""Executes the steps of open stack deploys on the leader, each stack in a task of its own."""
+"""Execute the steps of in-progress stack deploys on the leader, with one task per stack."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ log = structlog.get_logger()
 BATCH_WINDOW_S = 0.05
 RETRY_S = 1.0
 LONGEST_WAIT_S = 30.0
-"""The wall clock may be changed during a wait."""
+"""The maximum sleep between decisions, because the wall clock may be changed during a wait."""
 THREAD_FROM_OBJECTS = 50
-"""Observing more services takes longer than the event loop may be held."""
+"""The number of apps at which decisions move to a thread, to avoid blocking the event loop."""
 _INPUTS = (
     "stack_deploys",
     "last_deploys",
@@ -55,11 +55,14 @@ _STEPS = {
 
 
 async def follow_decisions(deps: Deps, tables: Sequence[str], advance: Callable[[], Awaitable[Wait | None]]) -> None:
-    """Call `advance` until cancelled. After a Wait, call it when that is over or one of `tables` has changed."""
+    """Call `advance` repeatedly until cancelled.
+
+    If it returns a Wait, sleep until the Wait's deadline or until one of the state `tables` changes.
+    """
     while True:
         inputs, started_s = deps.replica.state.select(*tables), trio.current_time()
         wait = await advance()
-        # Under constant changes, observing may use at most half of the time.
+        # If the state changes constantly, spend at most half of the time on decisions.
         pause_s = BATCH_WINDOW_S if wait is None else max(BATCH_WINDOW_S, trio.current_time() - started_s)
         earliest_s = trio.current_time() + min(pause_s, RETRY_S)
         if wait is not None:
@@ -69,7 +72,11 @@ async def follow_decisions(deps: Deps, tables: Sequence[str], advance: Callable[
 
 
 class DeployDriver:
-    """`proposer` submits to this node's Raft only. Steps that change apps go through the API's `services`."""
+    """Drives stack deploys to completion while this node is the leader.
+
+    `proposer` must submit only to this node's own Raft instance. Steps that change apps go through the API's
+    `services`.
+    """
 
     def __init__(self, services: Services, proposer: Proposer, raft: RaftView, last_lines: LastLines) -> None:
         self._services = services
@@ -95,7 +102,7 @@ class DeployDriver:
         await follow_decisions(self._deps, _INPUTS, partial(self.advance, stack))
 
     async def advance(self, stack: str) -> Wait | None:
-        """Try the next step of the stack's open deploy. Returns a Wait if none is due."""
+        """Try the next step of the stack's in-progress deploy. Return a Wait if no step is due."""
         state = self._fsm.state
         row = find_open_deploy(state, stack)
         if row is None:
@@ -127,7 +134,7 @@ class DeployDriver:
         if isinstance(error, Unavailable | Timeout):
             await trio.sleep(RETRY_S)
             return
-        # A refusal is final only if nothing has come between the decision and the step.
+        # A rejection is final only if nothing changed between the decision and the step.
         state = self._fsm.state
         if find_open_deploy(state, row.stack) is row and await self._decide(state, row) is step:
             reason = error.message.removesuffix("; nothing was done")
@@ -138,7 +145,7 @@ class DeployDriver:
             await trio.sleep(RETRY_S)
 
     async def _add_last_lines(self, command: AdvanceStackDeploy) -> AdvanceStackDeploy:
-        """Keep the logs of failed replicas, which the rollback may delete."""
+        """Add the last log lines of failed replicas to `command`, because the rollback may delete their logs."""
         ids = {replica.container_id for each in command.failures for replica in each.replicas if not replica.last_lines}
         tasks = [task for key in sorted(ids) if (task := self._fsm.state.tasks.get(key)) is not None]
         lines = await read_last_lines(tasks, self._last_lines)

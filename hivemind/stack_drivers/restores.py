@@ -1,4 +1,4 @@
-"""Executes the steps of restores on the leader, each in a task of its own."""
+"""Execute the steps of stack restores on the leader, with one task per restore."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from runtime.volumes.backups.store import StoreError
 log = structlog.get_logger()
 
 LoadImages = Callable[[RepositoryAccess | None, Sequence[ImageVersion]], Awaitable[None]]
-"""Copies images from a repository to this node. Raises StoreError."""
+"""A function that copies images from a backup repository to this node. Raises StoreError."""
 _INPUTS = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools", *CLAIM_TABLES)
 _THREAD_FROM_APPS = 20
 _PULL_AGAIN_S = 10.0
@@ -53,9 +53,11 @@ T = TypeVar("T")
 
 
 class RestoreDriver:
-    """`proposer` submits to this node's Raft only. The swap goes through the API's `services`.
+    """Drives stack restores to completion while this node is the leader.
 
-    `sync_proxies` returns when the proxies of all nodes have applied the present state.
+    `proposer` must submit only to this node's own Raft instance. The swap, which replaces the stack with the restored
+    version, goes through the API's `services`. `sync_proxies` waits until the proxies of all nodes have applied the
+    current state.
     """
 
     def __init__(
@@ -97,7 +99,7 @@ class RestoreDriver:
                 await self._fsm.wait_for_change(restores=self._fsm.state.restores)
 
     async def _advance(self, key: str) -> Wait | None:
-        """Try the next step. Returns a Wait if none is due."""
+        """Try the restore's next step. Return a Wait if no step is due."""
         if (row := self._fsm.state.restores.get(key)) is None:
             return Wait()
         decision = await self._decide(self._fsm.state, row)
@@ -106,7 +108,8 @@ class RestoreDriver:
         if isinstance(decision, ReleaseRestore) and clock.CLOCK.is_doubted:
             return Wait(self._deps.now_s() + clock.DOUBTED_PAUSE_S)
         if isinstance(decision, PlaceRestore) or decision is Step.STOP:
-            # After a cluster restore, no node holds the stack's images. One that stays lost must not block the data.
+            # After a cluster restore, no node has the stack's images, so reload them. An image that stays lost must not
+            # block the data restore.
             images = list_keys(self._fsm.state, "cluster_images", row.stack)
             await reload_images(
                 self._fsm,
@@ -135,9 +138,10 @@ class RestoreDriver:
         except Exception as raised:
             error = translate(raised)
             log.info("restore_step_failed", restore=row.id, step=step.name, reason=error.message)
-            # Any other error ends the restore, so that a stopped stack runs again.
+            # Retry only temporary errors. Any other error ends the restore, so that a stopped stack runs again.
             is_late = step is Step.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
-            # A deploy that goes on until the stop may delete an object between the plan and its check.
+            # A deploy may still be running until the stack stops, and may delete an object between planning and
+            # validation.
             is_outdated = step is not Step.LOAD_IMAGES and _list_objects(self._fsm.state, row.stack) != seen
             if (isinstance(error, Unavailable | Timeout) or is_outdated) and not is_late:
                 await trio.sleep(RETRY_S)
@@ -149,7 +153,8 @@ class RestoreDriver:
             for name, version in map_missing_images(self._fsm.state, row).items():
                 await self._load_image(row, name, version)
         elif step is Step.STOP:
-            # A fetch may take hours. The stack must not stop for a swap that would be refused by now.
+            # Fetching may have taken hours, so dry-run the swap again. The stack must not be stopped for a swap that
+            # would now be rejected.
             await rehearse_swap(make_author_call(self._services, row), row)
             await self._spread_images(row)
             if obstacle := await self._pull_images(row):
@@ -164,7 +169,7 @@ class RestoreDriver:
             await commit_swap(make_author_call(self._services, row), row)
 
     async def _pull_images(self, row: Restore) -> str:
-        """Get the images on the nodes where the stack is going to start. Returns why one is missing, or ""."""
+        """Pull the images on the nodes where the stack will start. Return an error message if one fails, or ""."""
         found = await self._compute(row, partial(forecast, self._fsm.state, row))
         problems = []
 
@@ -180,7 +185,10 @@ class RestoreDriver:
         return min(problems, default="")
 
     async def _spread_images(self, row: Restore) -> None:
-        """Get all images on two nodes, for jobs and failovers: another repository is closed after the restore."""
+        """Pull all images onto two nodes, for later jobs and failovers.
+
+        This is needed when restoring from another repository, which is no longer accessible after the restore.
+        """
         if row.source.access is None or row.contents is None:
             return
         state, homes = self._fsm.state, {each.node_id for each in row.volumes}
@@ -196,7 +204,7 @@ class RestoreDriver:
                 try:
                     await self._deps.nodes.call(node_id, ENSURE, request)
                 except GatewayError as error:
-                    # The restore reports the images that it cannot do without.
+                    # Only log the error: the restore reports missing images that it really needs.
                     log.info("image_not_spread", restore=row.id, image=image, node=node_id, reason=str(error))
 
         async with trio.open_nursery() as nursery:
@@ -204,7 +212,7 @@ class RestoreDriver:
                 nursery.start_soon(pull, node_id)
 
     async def _load_image(self, row: Restore, name: str, version: ImageVersion) -> None:
-        """Store an image under its digest alone. Only the swap moves its tag."""
+        """Load an image and store it by digest only. Its tag is not updated until the swap."""
         held = self._fsm.state.find_held_image(name, row.source.stack)
         if held is None or not held.holders:
             try:

@@ -1,6 +1,6 @@
-"""kubectl's ``-o go-template``: templates in Go's language, with the functions of kubectl.
+"""Implement kubectl's ``-o go-template``: Go templates with kubectl's functions.
 
-https://pkg.go.dev/text/template. The import takes long: only commands with a template do it.
+See https://pkg.go.dev/text/template. This module is slow to import, so only commands that use a template import it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from hivemind.terminal.json_path import ADVICE, add_kubernetes_fields
 
 
 class _Nothing(frozenset[Any]):
-    """A missing field, and all fields in it. The engine's own value for it gets lost in pipes."""
+    """The value of a missing field, whose own fields are missing too.
+
+    The engine's own marker gets lost in pipelines.
+    """
 
     def __gotemplate_lookup__(self, name: str) -> Any:
         return self
@@ -30,7 +33,10 @@ class _Nothing(frozenset[Any]):
 
 
 class _Object(dict[str, Any]):
-    """An object in the document. Templates also find `others`, its fields with the names that Kubernetes has."""
+    """An object in the rendered data.
+
+    Field lookups fall back to `others`, which has Kubernetes-style field names.
+    """
 
     def __init__(self, own: Mapping[str, Any], others: Mapping[str, Any]) -> None:
         super().__init__(own)
@@ -44,7 +50,7 @@ class _Object(dict[str, Any]):
 
 
 class _Text(str):
-    """A text, such as a status, where Kubernetes has an object with the fields `others`."""
+    """A string, such as a status, that also has the fields `others`, because Kubernetes has an object there."""
 
     others: Mapping[str, Any]
 
@@ -53,7 +59,7 @@ class _Text(str):
 
 
 def render_template(template: str, data: Any) -> str:
-    """Return what `template` makes of `data`, whose fields also have Kubernetes' names.
+    """Render a Go template with `data`, whose fields are also available under their Kubernetes names.
 
     Raises ValueError if the template is malformed, or does not fit the data.
     """
@@ -61,7 +67,7 @@ def render_template(template: str, data: Any) -> str:
     try:
         return prepared.render(_make_view(data, add_kubernetes_fields(data)))
     except TemplateExecutionError as error:
-        # The engine's sandbox keeps templates from the methods that lists and text have in Python.
+        # The engine's sandbox blocks access to the Python methods of lists and strings.
         is_leaf = isinstance(error, SandboxViolationError)
         fault = "only objects have fields; lists need `range`" if is_leaf else error.message
         raise ValueError(f"line {error.line}, column {error.column}: {fault}") from None
@@ -79,7 +85,7 @@ def parse_template(template: str) -> Template:
 
 
 def _make_view(own: Any, other: Any) -> Any:
-    """Return `own` for a template. `other` is the same with the names that Kubernetes has, or None."""
+    """Wrap `own` for use in a template. `other` is the same value with Kubernetes field names, or None."""
     if isinstance(own, dict):
         others = other if isinstance(other, dict) else {}
         rest = {name: _make_view(value, None) for name, value in others.items() if name not in own}
@@ -104,7 +110,7 @@ def _describe_kind(value: Any) -> str:
 
 
 def _is_equal(first: Any, second: Any, *others: Any) -> bool:
-    """Compare as Go's ``eq`` does. Nothing equals only nothing."""
+    """Compare as Go's ``eq`` does. A missing value equals only another missing value."""
     return any(_is_same(first, each) for each in (second, *others))
 
 
@@ -131,7 +137,7 @@ def _index(value: Any, *keys: Any) -> Any:
 
 
 def _exists(value: Any, *keys: Any) -> bool:
-    """Return whether ``index`` finds something."""
+    """Return whether ``index`` would find a value for these keys."""
     try:
         return not _is_nothing(_index(value, *keys))
     except (ValueError, TemplateExecutionError):
@@ -171,4 +177,4 @@ _FUNCTIONS: Mapping[str, Callable[..., Any]] = {
     "printf": _printf,
     "println": _println,
 }
-"""Those of kubectl, and Go's where the engine's own treat missing fields in another way."""
+"""kubectl's template functions, plus Go built-ins for which the engine handles missing fields differently."""

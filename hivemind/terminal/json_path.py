@@ -1,6 +1,6 @@
-"""kubectl's ``-o jsonpath`` and ``-o custom-columns``. Pure.
+"""Implement kubectl's ``-o jsonpath`` and ``-o custom-columns``. Does no I/O.
 
-Paths name the fields of ``-o json``, or those of Kubernetes, such as ``.metadata.name``.
+Paths may use the field names of ``-o json``, or Kubernetes field names such as ``.metadata.name``.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ ADVICE = {
     ".loadBalancer": "every node listens on the ports of `hivemind port APP`",
     ".nodePort": "`hivemind port APP` lists the ports of the nodes",
 }
-"""What to do without fields of Kubernetes that services and secrets lack here."""
+"""Hints for Kubernetes fields that Hivemind's services and secrets do not have."""
 _PHASES = {"running": "Running", "completed": "Succeeded", "failed": "Failed"}
 
 
 class _Part(NamedTuple):
-    """The values at a path: as text, or if there is a `body`, that for each."""
+    """A path expression in a template. It prints the values at `path`, or renders `body` for each of them."""
 
     path: str
     body: Sequence[_Part | str] | None = None
 
 
 def fill_template(template: str, data: Any) -> str:
-    r"""Return `template` with values of `data`, such as ``{range .items[*]}{.metadata.name}{"\n"}{end}``.
+    r"""Render a JSONPath template, such as ``{range .items[*]}{.metadata.name}{"\n"}{end}``, with `data`.
 
     Raises ValueError for malformed templates and unknown fields.
     """
@@ -47,7 +47,10 @@ def fill_template(template: str, data: Any) -> str:
 
 
 def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
-    """Return the cells of ``NAME:.metadata.name,IMAGE:.image``, by header. Raises ValueError."""
+    """Evaluate custom columns such as ``NAME:.metadata.name,IMAGE:.image``. Return each row's cells by header.
+
+    Raises ValueError.
+    """
     paths = dict[str, str]()
     for column in columns.split(","):
         header, _, path = column.partition(":")
@@ -58,7 +61,10 @@ def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
 
 
 def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_Part | str]:
-    """Parse the parts of a template. `texts` are numbered: every second one is the content of a pair of braces."""
+    """Parse a template from its numbered fragments.
+
+    Even numbers are literal text, and odd numbers were in braces.
+    """
     parts: list[_Part | str] = []
     for number, text in texts:
         block = text.strip()
@@ -110,7 +116,7 @@ def _find(data: Any, path: str) -> list[Any]:
 
 
 def _collect_values(data: Any, path: str) -> list[Any]:
-    """Find values as `_find` does, but raise LookupError with the step of `path` that leads nowhere."""
+    """Return the values at `path`. Raises LookupError with the first step of the path that matches nothing."""
     values, end = [data], 0
     left = path.strip().removeprefix("$").removeprefix("@")
     while end < len(left) and left != ".":
@@ -123,7 +129,7 @@ def _collect_values(data: Any, path: str) -> list[Any]:
 
 
 def _descend(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
-    """Return the values one step below `values`."""
+    """Apply one step of a path to each of `values`, and return the results."""
     if step["place"] == "*" or step["name"] == "*":
         return [item for value in values for item in (value.values() if isinstance(value, Mapping) else value or ())]
     if step["path"]:
@@ -145,7 +151,7 @@ def _descend(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
 
 
 def add_kubernetes_fields(data: Any) -> Any:
-    """Return what the API answers, with those fields of Kubernetes that scripts read most."""
+    """Convert an API response to the Kubernetes layout, with only the fields that scripts use most."""
     if not isinstance(data, Mapping):
         return data
     if isinstance(data.get("items"), list):

@@ -1,4 +1,4 @@
-"""Prints answers: tables for people, JSON and YAML for programs."""
+"""Print API responses as tables for people, or as JSON or YAML for programs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hivemind.terminal.terminal_text import measure_columns
 
 _ENDLESS = 2**31 - 1
 _GAP = 2
-"""Between the columns of a table."""
+"""The number of spaces between table columns."""
 _COMMANDS = ("args", "command", "entrypoint")
 _WORD = re.compile(r"[^\s,]+")
 
@@ -26,15 +26,15 @@ _WORD = re.compile(r"[^\s,]+")
 def show(
     output: str, data: Any, columns: Mapping[str, str] | None = None, *, headers: bool = True, wide: bool = False
 ) -> None:
-    """Print `data`, a dict or a list of dicts. `output` is that of `Session`.
+    """Print `data`, a dict or a list of dicts, in the format `output` (see `Session`).
 
-    People get sizes with units, and on a terminal times such as ``5m ago``.
+    Table output shows sizes with units and, on a terminal, relative times such as ``5m ago``.
 
     Args:
-        columns: the columns of a list's table: header → field, with dots for nested fields. If the rows are from
-            several namespaces, a column with the namespace is added. A terminal gets only those that fit.
-        headers: whether a table has a line with the headers.
-        wide: print all columns in full on any terminal.
+        columns: for a list, maps each table header to a field, with dots for nested fields. A namespace column is added
+            if the rows span several namespaces. A terminal shows only the columns that fit.
+        headers: whether to print the table's header line.
+        wide: whether to print all columns in full, regardless of the terminal's width.
     """
     if output == "json":
         click.echo(json.dumps(data, indent=2))
@@ -48,7 +48,7 @@ def show(
     elif isinstance(data, list):
         _print_table(data, columns or {}, headers, wide)
     else:
-        # The answer to any change may have warnings. An object that is read has its own as a field.
+        # Print the warnings in a write's response separately. For an object that was read, they are an ordinary field.
         _print_details(
             print_warnings(output, dict(data))
             if isinstance(data, dict) and "message" in data and "status" not in data
@@ -57,7 +57,7 @@ def show(
 
 
 def _print_chosen(output: str, data: Any, headers: bool) -> None:
-    """Print what kubectl's ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…`` chooses."""
+    """Print `data` in one of kubectl's formats: ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…``."""
     from hivemind.terminal.json_path import fill_template, make_cells
 
     kind, _, chosen = output.partition("=")
@@ -78,7 +78,10 @@ def _print_chosen(output: str, data: Any, headers: bool) -> None:
 
 
 def print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
-    """Return `answer`. For tables, moves its warnings to standard error; JSON and YAML keep them."""
+    """For table output, remove the response's warnings and print them to standard error. Return the response.
+
+    JSON and YAML output keep the warnings as a field.
+    """
     if output == "table":
         for text in answer.pop("warnings", ()):
             warn(text)
@@ -110,14 +113,14 @@ def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], 
             for row in cells[1:]
         ]
     head, *lines = _make_grid(cells, width)
-    # In one piece, because a reader such as `head -1` may be gone after the first.
+    # Print in a single write, because a reader such as `head -1` may exit after the first line.
     shown = [click.style(line, bold=True) for line in head] if headers else []
     if shown or lines:
         _print([*shown, *(line for row in lines for line in row)])
 
 
 def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[str]]:
-    """Return the printed lines of each row. With a `width`, only the columns that fit into it."""
+    """Return the printed lines of each row. If `width` is given, include only the columns that fit."""
     if width is not None:
         kept = choose_columns(cells, width, _GAP)
         cells = [[row[place] for place in kept] for row in cells]
@@ -126,7 +129,7 @@ def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[s
 
 
 def _print_details(data: Mapping[str, Any]) -> None:
-    """Print the fields that are set, or all if none is."""
+    """Print an object's non-empty fields, or all its fields if all are empty."""
     data = _set(data) or data
     first = max(map(measure_width, data), default=0)
     room = None if (width := _get_width()) is None else width - first - _GAP
@@ -141,7 +144,7 @@ def _set(data: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _format_detail(name: str, value: Any, room: int | None) -> str:
-    """Return a field's value: a table for a list of mappings, lines for a mapping, and YAML for deeper structures."""
+    """Format a field for the detail view: a list of mappings as a table, a mapping as lines, the rest as YAML."""
     if isinstance(value, dict):
         lines = [(key, format_with_unit(key, item)) for key, item in (_set(value) or value).items()]
         if all(_is_plain(item) for _, item in lines):
@@ -163,12 +166,12 @@ def _format_detail(name: str, value: Any, room: int | None) -> str:
 
 
 def _is_plain(value: Any) -> bool:
-    """Return whether `value` is text, a number or a list of such."""
+    """Return whether `value` is a scalar or a list of scalars."""
     return not any(isinstance(item, dict | list) for item in (value if isinstance(value, list) else [value]))
 
 
 def _get_width() -> int | None:
-    """Return the width of the terminal. None for a pipe, where lines are not folded."""
+    """Return the terminal's width, or None for a pipe, where lines are not wrapped."""
     return measure_columns() if sys.stdout.isatty() else None
 
 
@@ -177,12 +180,12 @@ def _get_encoding() -> str:
 
 
 def _print(lines: Sequence[str]) -> None:
-    """Print question marks for characters that the terminal's encoding lacks."""
+    """Print lines, replacing characters that the terminal's encoding lacks with question marks."""
     click.echo("\n".join(lines).encode(_get_encoding(), "replace").decode(_get_encoding()))
 
 
 def get_field(row: Mapping[str, Any], path: str) -> Any:
-    """Return the value at `path`, with dots for nested fields. `count` after a list is its length."""
+    """Return the value at the dotted `path`. After a list, the component `count` gives its length."""
     value: Any = row
     for part in path.split("."):
         if isinstance(value, list) and part == "count":
@@ -202,7 +205,7 @@ def format_status(status: Any) -> str:
 
 
 def format_cell(value: Any) -> str:
-    """Return `value` as a cell of a table."""
+    """Format `value` as a table cell."""
     if value is None or value in ("", [], {}):
         return "-"
     if isinstance(value, bool):
@@ -215,7 +218,7 @@ def format_cell(value: Any) -> str:
 
 
 def show_result(output: str, answer: Any, sentence: str) -> None:
-    """Print `sentence` for a person at a terminal, and otherwise the fields of `answer`, which scripts may read."""
+    """Print `sentence` for table output on a terminal. Otherwise print the response's fields, for scripts."""
     if output == "table" and sys.stdout.isatty():
         click.echo(escape_controls(sentence))
     else:

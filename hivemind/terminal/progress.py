@@ -1,4 +1,4 @@
-"""Progress on standard error: a bar on a terminal, otherwise a line for each change."""
+"""Show progress on standard error: a bar on a terminal, and otherwise one line per change."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ class Bar:
         self._last_line = ""
 
     def update(self, done: int, total: int, description: str | None = None, *, has_counts: bool = False) -> None:
-        """Move the bar. Without a terminal, print a line with the counts, unless the description `has_counts`."""
+        """Update the bar. Without a terminal, print a line instead.
+
+        The line includes the counts, unless `has_counts` says that the description already does.
+        """
         description = description and escape_controls(description)
         self._progress.update(self._task, completed=done, total=total, description=description)
         is_new = description not in (None, self._description)
@@ -29,14 +32,14 @@ class Bar:
         line = self._description if has_counts or done > total else f"{self._description} ({done} of {total})"
         if not self._progress.disable:
             if is_new and cell_len(self._description) > self._progress.console.width // 2:
-                # The bar leaves no room for it.
+                # The description does not fit next to the bar, so print it above.
                 self.say(self._description)
         elif line != self._last_line:
             self._last_line = line
             self.say(line)
 
     def move(self, done: int, total: int, description: str) -> None:
-        """Move the bar, and print no line."""
+        """Update the bar without ever printing a line."""
         self._progress.update(self._task, completed=done, total=total, description=escape_controls(description))
 
     def say(self, line: str) -> None:

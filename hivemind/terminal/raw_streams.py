@@ -1,4 +1,4 @@
-"""Passes keys and bytes between the standard streams and another program, on Linux, macOS and Windows."""
+"""Raw terminal I/O for forwarding the standard streams to another program, on Linux, macOS and Windows."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ if sys.platform == "win32":
 
     @contextmanager
     def open_streams(*, raw: bool) -> Iterator[None]:
-        """Let the console take UTF-8. With `raw`, it passes every key at once, including Ctrl-C. Raises OSError."""
+        """Switch the console to UTF-8 for the block. Raises OSError.
+
+        With `raw`, every key is passed through immediately, including Ctrl-C.
+        """
         kernel = ctypes.WinDLL("kernel32", use_last_error=True)
         with ExitStack() as undo:
 
@@ -49,14 +52,14 @@ if sys.platform == "win32":
             yield
 
     async def read_input(*, raw: bool) -> bytes:
-        """Return the next bytes of standard input, or none at its end. `raw` is as for `open_streams`."""
-        # Python's unbuffered stream turns the console's keys into UTF-8. It takes Ctrl-Z for the end.
+        """Return the next bytes of standard input, or b"" at EOF. `raw` must match that of `open_streams`."""
+        # Python's unbuffered stream converts console keys to UTF-8. It treats Ctrl-Z as EOF.
         unbuffered = cast(io.BufferedReader, sys.stdin.buffer).raw
         data = await trio.to_thread.run_sync(unbuffered.read, INPUT_BYTES, abandon_on_cancel=True)
         return data or (b"\x1a" if raw else b"")
 
     async def watch_size(on_change: Callable[[], Awaitable[None]]) -> None:
-        """Call `on_change` whenever the terminal has a new size. Windows has no signal for that."""
+        """Call `on_change` whenever the terminal is resized. This polls, because Windows has no resize signal."""
         size = os.get_terminal_size(sys.stdout.fileno())
         while True:
             await trio.sleep(_SIZE_POLL_S)
@@ -70,7 +73,7 @@ else:
 
     @contextmanager
     def open_streams(*, raw: bool) -> Iterator[None]:
-        """With `raw`, let the terminal pass every key at once, including Ctrl-C."""
+        """If `raw` is set, put the terminal in raw mode for the block, passing every key through, including Ctrl-C."""
         if not raw:
             yield
             return
@@ -84,10 +87,10 @@ else:
             termios.tcsetattr(fd, termios.TCSADRAIN, before)
 
     async def read_input(*, raw: bool) -> bytes:
-        """Return the next bytes of standard input, or none at its end. The wait can be cancelled."""
+        """Return the next bytes of standard input, or b"" at EOF. The wait can be cancelled."""
         fd = sys.stdin.fileno()
         if sys.platform != "linux":
-            # The kqueue of macOS refuses some devices, and does not report the end of a regular file.
+            # On macOS, kqueue rejects some devices, and does not report EOF for a regular file.
             return await trio.to_thread.run_sync(os.read, fd, INPUT_BYTES, abandon_on_cancel=True)
         try:
             await trio.lowlevel.wait_readable(fd)
@@ -97,7 +100,7 @@ else:
         return os.read(fd, INPUT_BYTES)
 
     async def watch_size(on_change: Callable[[], Awaitable[None]]) -> None:
-        """Call `on_change` whenever the terminal has a new size."""
+        """Call `on_change` whenever the terminal is resized."""
         with trio.open_signal_receiver(signal.SIGWINCH) as signals:
             async for _ in signals:
                 await on_change()

@@ -1,4 +1,4 @@
-"""Sizes, times and ports as people read them. Pure."""
+"""Format sizes, times and ports in human-readable form. Does no I/O."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 _SIZES = re.compile(r"(?:(?:memory|disk|storage|network|block)_)?(?:total|available|usage|rx|tx|read|write|size|bytes)")
-"""Fields of the API with bytes, if their values are whole numbers."""
+"""Matches the API fields that hold a number of bytes, if their value is an integer."""
 _MEMORY = re.compile(r"memory(?:_limit)?")
 _MIN_RANGE = 10
-"""Fewer consecutive ports are listed one by one."""
+"""The minimum number of consecutive ports that is shown as a range."""
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
 
@@ -25,13 +25,13 @@ def format_size(size_bytes: float) -> str:
 
 
 def format_with_unit(name: str, value: Any) -> Any:
-    """Return the value of the field `name`; bytes get a unit."""
+    """Return `value` with a size unit if the field `name` holds bytes, and unchanged otherwise."""
     is_size = type(value) is int and value > 0 and (_SIZES.fullmatch(name) or _MEMORY.fullmatch(name))
     return format_size(value) if is_size else value
 
 
 def format_age(text: str, now_s: float) -> str:
-    """Return a time of the API as ``5m ago`` or ``in 89d``; other text stays."""
+    """Format an API timestamp as ``5m ago`` or ``in 89d``. Any other text is returned unchanged."""
     if not _TIME.fullmatch(text):
         return text
     from datetime import UTC, datetime
@@ -44,9 +44,9 @@ def format_age(text: str, now_s: float) -> str:
 
 
 def format_ports(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Return an app or a container with its ports as Docker writes them: ``8080->80/tcp, 9000-9100/udp``."""
+    """Return an app or a container with its ports formatted as Docker does: ``8080->80/tcp, 9000-9100/udp``."""
     runs: list[list[Mapping[str, Any]]] = []
-    for port in row.get("ports") or ():  # Servers of the first version list none.
+    for port in row.get("ports") or ():  # Hivemind's first version returns no ports.
         if runs and _follows(port, runs[-1][-1]):
             runs[-1].append(port)
         else:

@@ -1,4 +1,4 @@
-"""How a command tells that something is amiss: remarks and warnings on standard error, and its exit code."""
+"""Notes and warnings on standard error, and the exit codes of CLI commands."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ class Exit(enum.IntEnum):
     CONFLICT = 7
     INTERRUPTED = 130
     VULNERABLE = 8
-    """Of `image scan`."""
+    """Returned by `image scan` if it finds vulnerabilities."""
 
 
 def print_remark(text: str) -> None:
-    """Prints a line to standard error, where a terminal gets it folded between words."""
+    """Print a line to standard error, word-wrapped if that is a terminal."""
     if sys.stderr.isatty():
-        # Its import brings three compressors, which commands without a remark do not need.
+        # Imported lazily, because shutil also imports three compression modules.
         import shutil
 
         text = click.wrap_text(text, shutil.get_terminal_size().columns, subsequent_indent="  ")
@@ -38,7 +38,10 @@ def print_remark(text: str) -> None:
 
 @contextmanager
 def explain_interrupt(text: str) -> Iterator[None]:
-    """Ctrl-C ends only the wait: prints `text`, which says what goes on, and exits as a shell does."""
+    """On Ctrl-C in the block, print `text` and exit with status 130, as a shell does.
+
+    Ctrl-C stops only the waiting, so `text` should say what continues in the background.
+    """
     interrupted = False
     try:
         yield
@@ -51,7 +54,7 @@ def explain_interrupt(text: str) -> Iterator[None]:
 
 
 def warn(text: str) -> None:
-    """Print a warning on standard error; within `warn_only_once`, not if it was printed before."""
+    """Print a warning on standard error. Inside `warn_only_once`, skip warnings that were already printed."""
     warned = _warned.get()
     if warned is None or text not in warned:
         print_remark(f"warning: {text}")
@@ -61,7 +64,10 @@ def warn(text: str) -> None:
 
 @contextmanager
 def warn_only_once() -> Iterator[None]:
-    """Leave out repeated warnings in the block: a deploy gets the same ones from its dry run and from the real one."""
+    """Suppress repeated warnings in the block.
+
+    A deploy gets the same warnings from its dry run and its real run.
+    """
     token = _warned.set(set())
     try:
         yield

@@ -1,4 +1,4 @@
-"""Prints what stops if a machine dies."""
+"""Print the failure impact report, which shows what stops if a node fails."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hivemind.terminal.terminal_text import escape_controls
 
 
 def print_survival(output: str, answer: Mapping[str, Any], *, is_qualified: bool) -> None:
-    """Print the fates by node; with `is_qualified`, names have their namespaces."""
+    """Print the impact of each node's failure. With `is_qualified`, names include their namespaces."""
     if output != "table":
         show(output, answer)
         return

@@ -1,6 +1,6 @@
-"""Text in columns, aligned by the width of characters in terminals. Pure.
+"""Lay out text in columns, using the display width of characters in a terminal. Does no I/O.
 
-Ten thousand rows take a tenth of a second; rich's tables, which look the same, take eight.
+It formats ten thousand rows in 0.1 s. rich's tables look the same, but take eight seconds.
 """
 
 from __future__ import annotations
@@ -11,17 +11,20 @@ from itertools import zip_longest
 
 _CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 _NARROW = re.compile("[ -~°-ʯ‘-…▀-▟]*")
-"""Letters with accents, quotation marks, and the bars of graphs. For others, rich knows the width."""
+"""Matches text that is known to be single-width: ASCII, accented letters, quotation marks and graph bars.
+
+For other characters, rich determines the width.
+"""
 _LONGEST_WORD = 40
 _MOST_LINES = 4
-"""About as many lines may a cell take before its column is left out."""
+"""Roughly how many lines a cell may wrap to before its column is dropped."""
 _WORDS = re.compile(r"\S+\s*|\s+")
 
 
 def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
-    """Return the widths of the columns. They fit their widest cells, unless the columns must shrink to fit into `room`.
+    """Return the column widths: those of the widest cells, shrunk if necessary to fit a total of `room`.
 
-    Columns become narrower than their longest words only where these do not fit.
+    A column becomes narrower than its longest word only if the words would not fit otherwise.
     """
     widths = [max(map(_measure_widest_line, column)) for column in zip(*rows, strict=True)]
     if room is None or sum(widths) <= room:
@@ -37,11 +40,10 @@ def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]
 
 
 def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
-    """Return the places of the columns that fit into `width`, with `gap` between them: without breaking words or
-    headers, and without folding a cell into many lines.
+    """Return the indexes of the columns that fit in `width`, with `gap` spaces between them.
 
-    Columns without values are left out first, then those on the right. The first one stays. `rows` begins with the
-    headers.
+    A column fits if no word or header must be broken, and no cell wraps to many lines. Empty columns are dropped first,
+    then those on the right. The first column is always kept. The first of `rows` holds the headers.
     """
     least = [
         max(word, measure_width(column[0]), min(_LONGEST_WORD, max(map(_measure_widest_line, column)) // _MOST_LINES))
@@ -55,7 +57,7 @@ def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[
 
 
 def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    """Return the width of the longest word of each column. Words of more than `_LONGEST_WORD` may be broken."""
+    """Return the width of each column's longest word, capped at `_LONGEST_WORD`. Longer words may be broken."""
     return [
         min(_LONGEST_WORD, max(max(map(measure_width, cell.split()), default=0) for cell in column))
         for column in zip(*rows, strict=True)
@@ -63,7 +65,7 @@ def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
 
 
 def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
-    """Return the cells of each printed line of a row, padded to `widths`. A folded cell makes several lines."""
+    """Return the cells of each printed line of a row, padded to `widths`. A wrapped cell spans several lines."""
     if all(cell.isascii() and len(cell) <= width and "\n" not in cell for cell, width in zip(row, widths, strict=True)):
         return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)]]
     columns = [
@@ -84,8 +86,10 @@ def escape_controls(text: str) -> str:
 
 
 def measure_width(text: str) -> int:
-    """Return the width of `text` in a terminal: two columns for most East Asian characters, none for combining
-    accents."""
+    """Return the display width of `text`.
+
+    Most East Asian characters count as two, and combining accents as zero.
+    """
     if text.isascii() or _NARROW.fullmatch(text):
         return len(text)
     from rich.cells import cell_len

@@ -1,7 +1,7 @@
-"""Keeps the text of charts, logs and other users from controlling the terminal.
+"""Escape control sequences in untrusted text, such as logs and charts, before it reaches the terminal.
 
-Colours, tabs and line ends pass. All other control characters are shown as escapes, because they can move the cursor,
-set the window's title or fill the clipboard. Pipes and files get the text as it is.
+Colours, tabs and line endings pass through. All other control characters are shown as escapes, because they can move
+the cursor, set the window title or write to the clipboard. Output to pipes and files is not modified.
 """
 
 from __future__ import annotations
@@ -30,17 +30,21 @@ class _Terminal(io.TextIOWrapper):
 
 
 def protect_terminal() -> None:
-    """Filter all text that is printed to a terminal. `sys.__stdout__` and `sys.__stderr__` stay unfiltered."""
+    """Wrap stdout and stderr so that terminal output is escaped.
+
+    `sys.__stdout__` and `sys.__stderr__` stay unfiltered.
+    """
     if sys.platform == "win32":
         _prepare_windows_streams()
     sys.stdout, sys.stderr = _filter_stream(sys.stdout), _filter_stream(sys.stderr)
 
 
 def _prepare_windows_streams() -> None:
-    """Give pipes and files UTF-8 and plain line ends, as on other systems, and keep click from evading the filter."""
+    """On Windows, use UTF-8 and Unix newlines for pipes and files, and stop click from bypassing the filter."""
     from click import _compat
 
-    # It would write to the console's handle by itself. Python's own streams can write any character, too.
+    # click would write directly to the console handle. It need not, because Python's own streams support all
+    # characters.
     vars(_compat)["_get_windows_console_stream"] = lambda stream, encoding, errors: None
     for stream in (sys.stdin, sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not stream.isatty():
@@ -50,21 +54,24 @@ def _prepare_windows_streams() -> None:
 def _filter_stream(stream: TextIO) -> TextIO:
     if not isinstance(stream, io.TextIOWrapper) or not stream.isatty():
         return stream
-    # With a descriptor of its own that stays open, so that the end of this wrapper does not close `stream`.
-    # On Windows, `open` knows a console, which `io.FileIO` would give the bytes in the wrong encoding.
+    # Open a separate file object with closefd=False, so that closing this wrapper does not close `stream`. Use `open`
+    # rather than `io.FileIO`, which on Windows would send the wrong encoding to a console.
     buffer = open(stream.fileno(), "wb", io.DEFAULT_BUFFER_SIZE, closefd=False)  # noqa: SIM115
     return _Terminal(buffer, stream.encoding, stream.errors, line_buffering=True, write_through=True)
 
 
 def get_unfiltered(stream: TextIO) -> TextIO:
-    """Return the standard stream behind `stream`, for Hivemind's own drawing."""
+    """Return the unfiltered standard stream behind `stream`, for Hivemind's own control sequences."""
     if not isinstance(stream, _Terminal):
         return stream
     return (sys.__stdout__ if stream is sys.stdout else sys.__stderr__) or stream
 
 
 class ByteOutput:
-    """Writes a container's output, which may be cut at any byte, to a standard stream."""
+    """Writes a container's raw output to a standard stream, escaping control sequences if it is a terminal.
+
+    The output may be split at any byte, even inside a character or a colour code.
+    """
 
     def __init__(self, stream: TextIO) -> None:
         self._buffer: BinaryIO = stream.buffer
@@ -82,7 +89,10 @@ class ByteOutput:
 
 
 def measure_columns() -> int:
-    """Return the terminal's width as `shutil.get_terminal_size` does, whose module imports three compressors."""
+    """Return the terminal's width, like `shutil.get_terminal_size` but without its slow import.
+
+    Importing shutil also imports three compression modules.
+    """
     given = os.environ.get("COLUMNS", "").strip()
     if given.isdecimal() and int(given) > 0:
         return int(given)

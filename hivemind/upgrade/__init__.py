@@ -1,12 +1,13 @@
-"""Rolling upgrades to the program of one node, the source. `hivemind/installation` upgrades a single machine.
+"""Rolling cluster upgrades, which bring every node to the Hivemind version of one node, the source.
 
-The source drives the upgrade and keeps its record, not the leader: it is the one node that does not restart, and the
-cluster's feature level may be too low for new rows of the replicated state.
+The source, not the leader, drives the upgrade and stores its record. It is the only node that does not restart, and the
+cluster's feature level may be too low for new rows in the replicated state. `hivemind/installation` upgrades each
+individual machine.
 
-survey.py    asks all nodes which program they run
-plan.py      decides which program is the newest, what blocks an upgrade, and which node is next; pure
-commands.py  the commands for nodes that must be upgraded manually; pure
+survey.py    queries all nodes for their installed version
+plan.py      decides which version is newest, what blocks an upgrade, and which node is next; no I/O
+commands.py  builds the shell commands for nodes that must be upgraded manually; no I/O
 rollout.py   upgrades the nodes one at a time
-record.py    the source's files: its last upgrade, and the backups of the state
-upgrader.py  starts, shows and cancels upgrades
+record.py    the files on the source: the record of its last upgrade, and backups of the state
+upgrader.py  starts, reports and cancels upgrades
 """

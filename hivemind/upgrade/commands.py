@@ -1,4 +1,4 @@
-"""The commands for nodes that only a person can upgrade. Pure."""
+"""Build the shell commands for nodes that must be upgraded manually. Does no I/O."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ _DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def make_install_command(source: NodeFacts, public_key_pin: str | None) -> str:
-    """Return the command that installs the program of `source`. `public_key_pin` is None for a node without TLS."""
+    """Return the shell command that installs the version of `source`.
+
+    `public_key_pin` is None if it has no TLS.
+    """
     host = f"[{source.address}]" if ":" in source.address else source.address
     url = shlex.quote(f"{'https' if public_key_pin else 'http'}://{host}:{source.api_port}/install")
     options = f"-fsSk --pinnedpubkey {shlex.quote(public_key_pin)}" if public_key_pin else "-fsS"
@@ -21,9 +24,9 @@ def make_install_command(source: NodeFacts, public_key_pin: str | None) -> str:
 def explain_manual_upgrade(
     node: NodeFacts, installed: Installation | None, version: str, install_command: str
 ) -> tuple[str, str]:
-    """Return why a node is not upgraded with the others, and its command, which is "" if none is known.
+    """Return why a node cannot be upgraded automatically, and the command to upgrade it, or "" if unknown.
 
-    `installed` is None for a node whose version does not describe its installation. `version` is the new one.
+    `installed` is None if the node is too old to report its installation. `version` is the target version.
     """
     if installed is None:
         why = "its version is too old to upgrade itself; for packages and containers, see `hivemind help upgrading`"

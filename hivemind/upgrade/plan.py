@@ -1,4 +1,4 @@
-"""Decides which program is the newest, what forbids an upgrade, and whose turn it is. Pure."""
+"""Plan a cluster upgrade: find the newest version, check for blockers, and order the nodes. Does no I/O."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from hivemind.upgrade.commands import explain_manual_upgrade
 
 
 class Survey(Struct, frozen=True, kw_only=True):
-    """The cluster at one moment.
+    """A snapshot of the cluster and of the versions installed on its nodes.
 
     Attributes:
-        installations: of the nodes that answered; None for a version that does not describe its installation.
-        silent: why the other nodes gave no answer.
+        installations: the installation of each node that responded, or None if the node is too old to report it.
+        silent: the error message for each node that did not respond.
     """
 
     state: State
@@ -39,11 +39,12 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 def choose_source(survey: Survey, preferred: str) -> str:
-    """Return a node with the newest program: by feature level, then by version, then by its first installation.
+    """Choose a node that runs the newest build: by feature level, then version, then first installation time.
 
-    Of several nodes with that program, it is `preferred` if possible. Raises UpgradeRefused if two programs tie.
+    If several nodes run that build, choose `preferred` if possible. Raises UpgradeRefused if two builds tie.
     """
-    # A machine that gets an old program late, as by joining, does not make that program new.
+    # Use each build's earliest installation time. Installing an old build later, as on a joining node, does not make it
+    # newer.
     first_s: dict[str, float] = {}
     for _, each in survey.list_described():
         first_s[each.digest] = min(first_s.get(each.digest, math.inf), _date_installation(each))
@@ -67,7 +68,10 @@ def _rank_version(installed: Installation) -> tuple[int, tuple[int, ...]]:
 
 
 def _date_installation(installed: Installation) -> float:
-    """Return when the machine got its program, in Unix seconds. A swap may use files that were kept from earlier."""
+    """Return when a machine got its current build, in Unix seconds.
+
+    An upgrade's start time takes precedence, because the upgrade may have reused files from an earlier installation.
+    """
     swap = installed.swap
     if swap is not None and swap.state in (SwapState.TRYING, SwapState.CONFIRMED) and swap.digest == installed.digest:
         return swap.began_at_s
@@ -75,7 +79,10 @@ def _date_installation(installed: Installation) -> float:
 
 
 def list_absences(survey: Survey) -> Iterator[str]:
-    """Yield why no daemon may restart now. With all nodes ready, one restart leaves three or more voters a quorum."""
+    """Yield the reasons why no daemon may be restarted now, such as a node that is not ready.
+
+    If all nodes are ready, a cluster with three or more voters keeps its quorum during one restart.
+    """
     if survey.leader is None:
         yield "the cluster has no leader"
     if find_running_reboot(survey.state) is not None:
@@ -90,21 +97,21 @@ def list_absences(survey: Survey) -> Iterator[str]:
 
 
 def list_open_swaps(survey: Survey) -> Iterator[str]:
-    """Yield the nodes whose program is not confirmed, so that their daemons may restart at any time."""
+    """Yield a message for each node whose new version is not confirmed yet, and whose daemon may thus restart."""
     for node_id, installed in survey.list_described():
         if installed.swap is not None and not installed.swap.state.is_final:
             yield f"node {node_id} is still verifying its new version"
 
 
 def list_downgrades(survey: Survey, source: str, program: Installation) -> Iterator[str]:
-    """Yield why `program` is too old: it could not read what a program of a higher feature level has stored."""
+    """Yield a message if `program` would be a downgrade, unable to read data stored at a higher feature level."""
     higher = [node_id for node_id, each in survey.list_described() if each.feature_level > program.feature_level]
     if higher:
         yield f"node {source} supports only feature level {program.feature_level}, which is below {name_nodes(higher)}"
 
 
 def list_troubles(state: State, node_id: str) -> set[str]:
-    """Return the conditions and failing parts of a node. One that a new program brings stops the upgrade."""
+    """Describe a node's conditions and failing components. The upgrade stops if a new version adds any."""
     node = state.nodes.get(node_id)
     parts = {
         f"its component {part} is failing"
@@ -115,12 +122,12 @@ def list_troubles(state: State, node_id: str) -> set[str]:
 
 
 def order_turns(node_ids: Iterable[str], survey: Survey) -> list[str]:
-    """Return the nodes in the order of their turns: those without a vote risk least, and the leader is last."""
+    """Return the nodes in upgrade order: non-voters first, as they carry the least risk, and the leader last."""
     return sorted(node_ids, key=lambda node_id: (node_id == survey.leader, node_id in survey.voters, node_id))
 
 
 def plan_nodes(survey: Survey, program: Installation, install_command: str) -> list[NodeUpgrade]:
-    """Return what an upgrade to `program` does with each node that has answered."""
+    """Return the planned action for each responding node in an upgrade to `program`."""
     planned = []
     for node_id in order_turns(survey.installations.keys() & survey.state.nodes.keys(), survey):
         installed, facts = survey.installations[node_id], survey.state.nodes[node_id].facts

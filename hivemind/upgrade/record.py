@@ -1,4 +1,4 @@
-"""The files of an upgrade's source: its last upgrade, and the backups of the state."""
+"""The files on the node that drives an upgrade: the record of its last upgrade, and backups of the state."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ FOLDER = "upgrades"
 
 
 class Record:
-    """The folder `FOLDER` of a data-dir, which exists from the node's first upgrade as a source on."""
+    """The upgrade folder in a data directory, which is created the first time that the node drives an upgrade."""
 
     def __init__(self, data_dir: Path) -> None:
         self._folder = data_dir.absolute() / FOLDER
         self._file = self._folder / "last.json"
 
     def read(self) -> Upgrade | None:
-        """Return the last upgrade; None if there was none, or if its file cannot be read."""
+        """Return the last upgrade, or None if there was none or its file cannot be read."""
         try:
             return msgspec.json.decode(self._file.read_bytes(), type=Upgrade)
         except FileNotFoundError:
@@ -37,7 +37,7 @@ class Record:
             return None
 
     async def write(self, upgrade: Upgrade) -> None:
-        """Store an upgrade for later runs of the daemon. A failure is only logged, as no step depends on the file."""
+        """Persist an upgrade across daemon restarts. A failure is only logged, because no step depends on the file."""
 
         def write() -> None:
             self._folder.mkdir(mode=0o700, exist_ok=True)
@@ -49,7 +49,7 @@ class Record:
             log.warning("upgrade_not_recorded", file=str(self._file), reason=str(error))
 
     async def back_up(self, raft: RaftNode, upgrade: Upgrade) -> Path:
-        """Write the state to a new file for `hivemind admin restore`, and check it. Raises UpgradeRefused."""
+        """Back up the state to a new file for `hivemind admin restore`, and verify it. Raises UpgradeRefused."""
         path = self._folder / f"{re.sub(r'[-:]', '', upgrade.started_at[:19])}-{upgrade.id}.backup"
         try:
             await trio.Path(self._folder).mkdir(mode=0o700, exist_ok=True)

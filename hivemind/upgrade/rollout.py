@@ -1,4 +1,4 @@
-"""Takes the nodes of one upgrade through their swaps, one at a time."""
+"""Run a rolling cluster upgrade, switching one node at a time to the new version (a "swap")."""
 
 from __future__ import annotations
 
@@ -24,22 +24,25 @@ from runtime.peers.nodes import Nodes
 log = structlog.get_logger()
 
 SETTLE_S = 120.0
-"""How long the cluster may take to be whole again between two nodes."""
+"""How long the cluster may take to become healthy again before the next node is upgraded."""
 _UNBEGUN_S = 60.0
-"""How long a node may show no new swap after a request whose answer was lost."""
+"""How long to wait for a node to report a new swap, after a request whose response was lost."""
 _LOOK_S = 1.0
 
 
 class _Stopped(Exception):
-    """The upgrade cannot go on; the text says why."""
+    """The upgrade cannot continue. The message gives the reason."""
 
 
 class _Cancelled(Exception):
-    """A person has cancelled the upgrade, and no node is in a swap of it."""
+    """A user cancelled the upgrade, and no node is in the middle of its swap."""
 
 
 def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrade:
-    """Return `upgrade` as ended. A node in mid-swap counts as failed, as nobody has seen it come back."""
+    """Return `upgrade` marked as ended.
+
+    A node that is still upgrading counts as failed, since its outcome is unknown.
+    """
     nodes = [
         replace(each, status=NodeUpgradeStatus.FAILED, message="the result of its upgrade is unknown")
         if each.status is NodeUpgradeStatus.UPGRADING
@@ -50,18 +53,18 @@ def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrad
 
 
 def conclude_upgrade(upgrade: Upgrade) -> Upgrade:
-    """Return `upgrade` as ended after the last waiting node."""
+    """Return `upgrade` marked as completed, or as incomplete if some nodes need a manual upgrade."""
     if manual := [each.node_id for each in upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL]:
         return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{name_nodes(manual)} must be upgraded manually")
     return end_upgrade(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the version of {upgrade.source}")
 
 
 class Rollout:
-    """One upgrade. `upgrade` is its present state.
+    """Executes one rolling upgrade. `upgrade` holds its current state.
 
     Args:
-        survey: asks all nodes.
-        store: keeps the upgrade for later runs of the daemon.
+        survey: queries all nodes for their installed versions.
+        store: persists the upgrade across daemon restarts.
     """
 
     def __init__(
@@ -78,15 +81,15 @@ class Rollout:
         self._store = store
         self._is_cancelled = False
         self._troubles_before: dict[str, set[str]] = {}
-        """Of the nodes whose swaps have begun."""
+        """For each node whose swap has started, the problems that it had before."""
 
     def cancel(self) -> None:
-        """Let no further node begin its swap."""
+        """Cancel the upgrade: no further node starts its swap."""
         self._is_cancelled = True
         self.upgrade = replace(self.upgrade, message="cancelled: no further node is upgraded")
 
     async def run(self) -> None:
-        """Return when the upgrade has ended, for whatever reason. An unexpected error ends it, too, and is raised."""
+        """Run the upgrade until it ends for any reason. An unexpected error marks it as failed and is re-raised."""
         try:
             await self._upgrade_nodes()
             self.upgrade = conclude_upgrade(self.upgrade)
@@ -95,7 +98,7 @@ class Rollout:
         except _Cancelled:
             self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.CANCELLED, "the upgrade was cancelled")
         except Exception:
-            # Otherwise the upgrade would be shown as running, and keep others from beginning.
+            # Otherwise the upgrade would appear to be running forever, and block new ones.
             message = f"an internal error: see the log of node {self.upgrade.source}"
             self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, message)
             await self._store(self.upgrade)
@@ -114,14 +117,14 @@ class Rollout:
             if self._is_cancelled:
                 raise _Cancelled
             await self._upgrade_node(plan.order_turns(waiting, survey)[0], survey)
-        # A node may have joined with the old program, or gone back to it, since the plan was made.
+        # Since the plan was made, a node may have joined with the old version, or rolled back to it.
         manual = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL}
         current = {node_id for node_id, each in survey.list_described() if each.digest == self.upgrade.digest}
         if behind := survey.installations.keys() - current - manual:
             raise _Stopped(f"the version of {name_nodes(behind)} changed during the upgrade")
 
     async def _wait_until_whole(self) -> Survey:
-        """Return when the next daemon may restart. Raises _Stopped, _Cancelled."""
+        """Wait until it is safe to restart the next daemon. Raises _Stopped or _Cancelled."""
         began_at_s = trio.current_time()
         while True:
             survey = await self._survey()
@@ -134,7 +137,7 @@ class Rollout:
             if self._is_cancelled:
                 raise _Cancelled
             if claims:
-                # These operations have their own time limits, and may take hours.
+                # Restart the timeout: these operations have their own time limits, and may take hours.
                 began_at_s, reasons = trio.current_time(), claims
             if trio.current_time() - began_at_s > SETTLE_S + (LONGEST_SWAP_S if swaps else 0.0):
                 raise _Stopped("; ".join(reasons))
@@ -142,7 +145,7 @@ class Rollout:
             await trio.sleep(_LOOK_S)
 
     def _list_claims(self, survey: Survey) -> list[str]:
-        """Return the operations that a restart of the next node's daemon would interrupt."""
+        """Describe the operations that restarting the next node's daemon would interrupt."""
         members = {node.id for node in survey.list_members()}
         waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
         turns = [each for each in waiting if each in members]
@@ -164,7 +167,7 @@ class Rollout:
         self.upgrade = replace(self.upgrade, nodes=[each for each in self.upgrade.nodes if each.node_id in members])
 
     async def _upgrade_node(self, node_id: str, survey: Survey) -> None:
-        """Return when the node runs the new program for good. Raises _Stopped."""
+        """Upgrade one node, and wait until its new version is confirmed. Raises _Stopped."""
         before = survey.installations[node_id]
         if before is not None and before.digest == self.upgrade.digest:
             await self._mark(node_id, NodeUpgradeStatus.CURRENT)
@@ -182,13 +185,16 @@ class Rollout:
         await self._mark(node_id, NodeUpgradeStatus.UPGRADED)
 
     async def _swap(self, node_id: str, earlier: Swap | None) -> Swap:
-        """Return the node's swap when it is final. `earlier` is its last one before. Raises _Stopped."""
+        """Start a node's swap, and return it once it is confirmed or rolled back. Raises _Stopped.
+
+        `earlier` is the node's previous swap, if any.
+        """
         request = SwapRequest(source=self.upgrade.source, digest=self.upgrade.digest)
         problem = "it reports no upgrade"
         try:
             await self._nodes.call(node_id, BEGIN_SWAP, request)
         except NodeUnreachable as error:
-            # The daemon may have been restarted before its answer was sent.
+            # The daemon may have been restarted before it could respond.
             problem = str(error)
         except GatewayError as error:
             raise _Stopped(str(error)) from error
@@ -200,7 +206,7 @@ class Rollout:
                 try:
                     installed = await self._nodes.call(node_id, INSTALLATION, None)
                 except GatewayError:
-                    # Expected while its daemon restarts; the time limit ends the wait.
+                    # This is expected while the daemon restarts. The timeout ends the wait.
                     continue
                 swap = installed.swap
                 if swap is None or swap == earlier or swap.digest != request.digest:

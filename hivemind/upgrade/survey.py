@@ -1,4 +1,4 @@
-"""Asks all nodes which program they run."""
+"""Query all nodes for the version of Hivemind that they run, for cluster upgrades."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from runtime.peers.nodes import Nodes
 
 
 async def survey_cluster(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> Survey:
-    """Return what all nodes say now. A node without an answer is part of the result, not an error."""
+    """Return the cluster's state and each node's installation.
+
+    Unresponsive nodes are listed, not raised as errors.
+    """
 
     async def ask(node_id: str) -> Installation | None:
         try:

@@ -1,4 +1,4 @@
-"""Starts, shows and cancels the upgrades whose source is this node."""
+"""Start, report and cancel the cluster upgrades that this node drives as their source."""
 
 from __future__ import annotations
 
@@ -45,11 +45,13 @@ log = structlog.get_logger()
 
 
 class Upgrader:
-    """Serves `api.interfaces.upgrade`. Upgrades proceed while `run` runs.
+    """Handles the peer services in `api.interfaces.upgrade`.
+
+    Upgrades make progress only while `run` is running.
 
     Args:
-        read_barrier: returns when this replica is current; raises Unavailable.
-        get_public_key_pin: returns the pin of this node's API; None without TLS.
+        read_barrier: waits until this node's state is up to date. Raises Unavailable.
+        get_public_key_pin: returns the public key pin of this node's API, or None without TLS.
     """
 
     def __init__(
@@ -78,14 +80,14 @@ class Upgrader:
         nodes.serve(CANCEL_UPGRADE, self._cancel)
 
     async def run(self) -> None:
-        """Carry out the upgrades that are started, forever."""
+        """Execute upgrades as they are started, until cancelled."""
         async with trio.open_nursery() as nursery:
             async for rollout in self._begun:
                 with contained("upgrade"):
                     await self._run_visibly(rollout, nursery)
 
     async def _run_visibly(self, rollout: Rollout, nursery: trio.Nursery) -> None:
-        """Publish the upgrade in the state, so that the state machine refuses reboots meanwhile."""
+        """Run an upgrade while it is registered as a cluster operation, so that the state machine rejects reboots."""
         title, own = "an upgrade of the cluster", self._nodes.node_id
         row = make_operation(self._fsm.state, own, Step.CLUSTER_MAINTENANCE, Activity.CLUSTER_UPGRADE, title)
         try:
@@ -97,7 +99,7 @@ class Upgrader:
 
     @cached_property
     def _recorded(self) -> Upgrade | None:
-        """The last upgrade of this daemon's earlier runs."""
+        """The last upgrade recorded before this daemon started. If it was still running, it is reported as failed."""
         upgrade = self._record.read()
         if upgrade is None or upgrade.status is not UpgradeStatus.RUNNING:
             return upgrade
@@ -133,12 +135,12 @@ class Upgrader:
         upgrade = replace(planned, id=secrets.token_hex(4), status=UpgradeStatus.RUNNING)
         is_current = all(each.status is NodeUpgradeStatus.CURRENT for each in upgrade.nodes)
         if is_current and not any(plan.list_open_swaps(survey)):
-            # Not recorded: the last upgrade that did something has the path of its backup.
+            # Do not record a no-op upgrade, because the record of the last real one has the path of its backup.
             return conclude_upgrade(upgrade)
         return await self._begin_rollout(upgrade)
 
     def _plan(self, survey: Survey) -> Upgrade:
-        """Return the upgrade to this node's program. Raises UpgradeRefused."""
+        """Plan an upgrade of the cluster to this node's version. Raises UpgradeRefused."""
         own = self._nodes.node_id
         program = survey.installations[own]
         assert program is not None
@@ -163,7 +165,8 @@ class Upgrader:
         previous = self._rollout
         rollout = self._rollout = Rollout(upgrade, self._nodes, survey=self._survey, store=self._record.write)
         try:
-            # Only now that others see this upgrade: of two that start at once, at least one then sees its rival.
+            # Check again now that this upgrade is visible to others, so that if two start at once, at least one sees
+            # the other.
             await self._refuse_rivals(besides=upgrade.id)
             backup = await self._record.back_up(self._raft, upgrade)
             rollout.upgrade = replace(rollout.upgrade, backup=str(backup))
@@ -176,7 +179,7 @@ class Upgrader:
         return rollout.upgrade
 
     async def _refuse_rivals(self, *, besides: str | None = None) -> None:
-        """Bring this replica up to date. Raises UpgradeRefused while something else restarts nodes."""
+        """Catch up with the leader, and raise UpgradeRefused if another upgrade is running."""
         try:
             await self._read_barrier()
         except Unavailable as error:

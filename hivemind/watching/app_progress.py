@@ -1,4 +1,4 @@
-"""Waits for the replicas of an app."""
+"""Wait until an app's replicas are running and healthy, and show the progress."""
 
 from __future__ import annotations
 
@@ -22,23 +22,26 @@ from hivemind.watching.polling import Undecided, look_on_events
 from hivemind.watching.rollout_progress import is_rolling_back, wait_for_rollout, wait_for_undo
 
 _PROOF_S, _PROOF_AFTER_RESTART_S = 3.0, 10.0
-"""How long a container must run until it counts as started. Programs that fail mostly end at once, of which the cluster
-learns within a second. After a run of ten seconds, the pauses between restarts begin with the shortest one again."""
+"""How long a container must run to count as started, initially and after a restart.
+
+Most failing programs exit immediately, and the cluster notices that within a second. After ten seconds of running, a
+container's restart backoff is reset.
+"""
 
 
 Running = frozenset[tuple[str, int]]
 
 
 class _Result(Struct, frozen=True):
-    """What is still missing.
+    """The result of one check of an app's replicas. `problem` is None if the app is ready.
 
     Attributes:
-        rollout: the deployment in progress.
-        is_final: whether waiting does not help.
-        culprit: the app that this one waits for in vain.
-        look_again_s: when the result may be another one without any event.
-        running: the containers that run, each with the number of its restarts.
-        warnings: about the app, once it runs. Only then may the cluster know the volumes of its images.
+        rollout: the ID of the deployment in progress, if any.
+        is_final: whether further waiting is pointless.
+        culprit: the failed dependency that this app is waiting for, if any.
+        look_again_s: if not 0, the delay after which the result may change even without an event.
+        running: the (ID, restart count) of each running container.
+        warnings: the app's warnings, once it is running. The cluster may not know its images' volumes before that.
     """
 
     problem: str | None
@@ -51,14 +54,17 @@ class _Result(Struct, frozen=True):
 
 
 class _CrashWatch:
-    """Counts the restarts of containers during one wait. Earlier ones may have had a cause that is gone."""
+    """Detects crash loops by counting container restarts during one wait.
+
+    Earlier restarts are ignored, because their cause may be gone.
+    """
 
     def __init__(self) -> None:
         self._first: dict[str, tuple[int, float]] = {}
         self._latest: dict[str, int] = {}
 
     def record(self, container: dict[str, Any]) -> bool:
-        """Note the container's restarts, and return whether waiting for it does not help."""
+        """Record the container's restart count, and return whether it is in a crash loop."""
         if not container.get("started_at"):
             return False
         (key, count), now_s = _run(container), trio.current_time()
@@ -77,11 +83,13 @@ def wait_for_replicas(
     accepts_rollback: bool = False,
     is_deploy: bool = False,
 ) -> None:
-    """Return when exactly the wanted number of replicas runs and is healthy, or when the app is completed.
+    """Wait until exactly the desired number of replicas is running and healthy, or the app has completed.
 
-    Exits 1 after `timeout_s`, or when a replica ends again and again or has the wrong port, with its last lines.
-    `is_deploy`: no deployment has tried this version, so its replicas must keep running for the cluster's watch.
-    `accepts_rollback`: whether the app is wanted as a rollback that is under way leaves it.
+    Exits with status 1 after `timeout_s`, or if a replica keeps crashing or listens on the wrong port. Its last log
+    lines are printed.
+
+    Set `is_deploy` if no deployment has tested this version: its replicas must then keep running for the cluster's
+    deploy watch period. Set `accepts_rollback` if the outcome of a rollback in progress counts as success.
     """
     full = name if connection.namespace is None else f"{connection.namespace}/{name}"
     with explain_interrupt(
@@ -105,7 +113,7 @@ def wait_for_replicas(
 
 
 def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
-    """Return a warning if an app with a domain has completed, which otherwise counts as success."""
+    """Return a warning if an app with a domain has exited successfully, which would otherwise go unnoticed."""
     if app["status"] != "completed" or not app.get("domains"):
         return []
     logs = f"hivemind logs {app['name']} -n {app['namespace']}"
@@ -131,10 +139,13 @@ async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, i
 async def _look(
     client: Client, name: str, progress: Bar, crashes: _CrashWatch, *, is_deploy: bool, proven: Running = frozenset()
 ) -> _Result:
-    """Check the app's replicas once. `proven`: containers that have run long enough since the last look."""
+    """Check the app's replicas once.
+
+    `proven` holds the containers that have run long enough since the last check.
+    """
     app = await client.get(f"/apps/{path_part(name)}")
     containers, wanted = [c for c in app["containers"] if not c.get("standby")], app["replicas"]
-    # Nodes of older versions do not report the health of containers, their restarts, and what is outdated.
+    # Older nodes do not report container health, restart counts or outdated replicas.
     ready = [c for c in containers if _is_ready(c)]
     messages = sorted({c["message"] for c in containers if wanted and is_failing(c)})
     outdated = app.get("outdated_replicas", 0)
@@ -179,12 +190,12 @@ def _run(container: dict[str, Any]) -> tuple[str, int]:
 
 
 def _count_restarts(container: dict[str, Any]) -> int:
-    """Return the restarts that indicate a failure. Nodes of older versions only report the total."""
+    """Return the number of restarts that indicate a failure. Older nodes report only the total."""
     return int(container.get("unexpected_restarts", container.get("restart_count", 0)))
 
 
 def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
-    """Return whether the container does not start again, has failed too often, or has the wrong port."""
+    """Return whether a container will not be restarted, has failed too often, or listens on the wrong port."""
     if container.get("health") == "unready" and has_finding(container, FindingKind.WRONG_PORT):
         return True
     most = 0 if policy["policy"] == "no" else policy["max_attempts"] or MOST_RESTARTS
@@ -193,9 +204,10 @@ def _is_lost(container: dict[str, Any], policy: dict[str, Any]) -> bool:
 
 
 def _compute_unproven_s(app: dict[str, Any], container: dict[str, Any], watch_s: float) -> float:
-    """Return how long the container must still run until it counts as started.
+    """Return how much longer a container must run before it counts as started.
 
-    That is `watch_s` at least. Without a watch, a health check is proof enough at first.
+    It must run for at least `watch_s`. If that is 0, a passing health check is enough, unless the container has
+    restarted.
     """
     if not container.get("started_at"):
         return 0.0

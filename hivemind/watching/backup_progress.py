@@ -1,4 +1,4 @@
-"""Waits for the backups of stacks, with a progress bar."""
+"""Wait for stack backups, with a progress bar."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from hivemind.watching.polling import look_until
 async def wait_for_backups(
     client: Client, numbers: Mapping[str, int], with_state: bool
 ) -> tuple[list[dict[str, Any]], list[str]]:
-    """Return the result of each stack's backup, and all errors. The arguments are the response of POST /backups/run."""
+    """Wait for the backups, and return each stack's result and all error messages.
+
+    `numbers` and `with_state` come from the response of POST /backups/run.
+    """
     results, errors = [], []
     with show_bar("Backing up") as bar:
         for at, (stack, number) in enumerate(numbers.items(), 1):

@@ -1,4 +1,4 @@
-"""Shows what a deploy has changed, and waits for it."""
+"""Show what a deploy has changed, and wait for the changes to take effect."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _CHANGES = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
 CREDENTIAL = re.compile(
     r"(^|\.)env\.[^=]*(pass|pwd|secret|token|key|auth|credential|salt)[^=]*=|://[^\s/@]*:[^\s/@]*@", re.IGNORECASE
 )
-"""Finds in ``FIELD=VALUE`` what looks like a password, which screens and the logs of CI should not show."""
+"""Matches ``FIELD=VALUE`` strings that look like credentials, to keep them off screens and CI logs."""
 PUBLIC = re.compile(r"^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_")
 """The names of variables that bundlers publish."""
 
@@ -28,13 +28,13 @@ def looks_secret(name: str, value: str) -> bool:
 
 
 def show_changes(connection: OutputConnection, answer: dict[str, Any]) -> None:
-    """Print a table of the objects, and after it the changed fields that a dry run has found."""
+    """Print a table of the deploy's objects, followed by the changed fields that a dry run found."""
     if connection.output != "table":
         show(connection.output, answer, _CHANGES)
         return
     rows = [{**item, "change": "unchanged"} if item["change"] == "none" else item for item in answer["objects"]]
     show("table", rows, _CHANGES)
-    # Nodes of older versions do not report fields.
+    # Older nodes do not report fields.
     for item in (each for each in answer["objects"] if each.get("fields")):
         click.echo(f"\n{item['kind']} {item['name']}")
         for field in item["fields"]:
@@ -45,7 +45,10 @@ def show_changes(connection: OutputConnection, answer: dict[str, Any]) -> None:
 
 
 def wait_for_changes(connection: OutputConnection, changes: list[dict[str, Any]], timeout_s: float) -> None:
-    """Return when the apps are ready and the volumes replicated. Exits 1 if an app fails, or takes over `timeout_s`."""
+    """Wait until the changed apps are ready and the changed volumes are replicated.
+
+    Exits with status 1 if an app fails or takes longer than `timeout_s`.
+    """
     from hivemind.watching.replication import list_changed_volumes, wait_for_replication
 
     for change in changes:
@@ -54,7 +57,7 @@ def wait_for_changes(connection: OutputConnection, changes: list[dict[str, Any]]
 
 
 def wait_for(connection: OutputConnection, change: dict[str, Any], timeout_s: float) -> None:
-    """Wait for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
+    """Wait for a changed app's deployment, or for its replicas if it has none. Exits with status 1 on failure."""
     from hivemind.watching.app_progress import wait_for_replicas
     from hivemind.watching.deployment_progress import wait_for_deployment
 
@@ -67,5 +70,5 @@ def wait_for(connection: OutputConnection, change: dict[str, Any], timeout_s: fl
 
 
 def warn_of_new_app(connection: OutputConnection, name: str) -> None:
-    """Print the warnings of an app that has just started. The volumes of its image may not have been known before."""
+    """Print the warnings of an app that has just started, when the volumes of its image are finally known."""
     print_warnings(connection.output, connection.ask(lambda client: client.get(f"/apps/{path_part(name)}")))

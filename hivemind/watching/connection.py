@@ -1,4 +1,4 @@
-"""What a wait needs of its caller."""
+"""The connection interface needed by the functions that wait for deploys and print their progress."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from hivemind.deploying.connection import Connection
 
 
 class OutputConnection(Connection, Protocol):
-    """A connection whose results are printed."""
+    """A cluster `Connection` that also knows the user's output format."""
 
     @property
     def output(self) -> str:
-        """``table`` for people, or a format for programs."""
+        """The output format: ``table`` for people, or a machine-readable format."""

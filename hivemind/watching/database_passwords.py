@@ -1,4 +1,4 @@
-"""Waits until an added database and its clients have its new password."""
+"""Wait until a database that was added to a stack, and its client apps, all use its new password."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from hivemind.watching.polling import look_until
 
 
 def wait_for_password(connection: OutputConnection, name: str, timeout_s: float) -> None:
-    """Raise click.ClickException if an app cannot get the password, or if none does within `timeout_s`."""
+    """Wait until all apps have the new password of the database `name`.
+
+    Raises click.ClickException if an app cannot get it, or if there is no progress for `timeout_s`.
+    """
     login: dict[str, Any] = {}
 
     async def wait_for_progress(client: Client) -> bool:

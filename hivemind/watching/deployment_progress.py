@@ -1,4 +1,4 @@
-"""Waits for a deployment and for the replicas that it started, or undoes it."""
+"""Wait for an app's deployment and for the replicas that it started, or roll it back."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ENDED = ("completed", "failed", "rolled_back")
 
 
 def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeout_s: float) -> str:
-    """Wait as `wait_for_rollout` does. Then waits until the app's replicas have proven that they keep running."""
+    """Wait for a deployment as `wait_for_rollout` does, and then until the app's replicas have stayed up."""
     message = wait_for_rollout(connection, deployment_id, timeout_s)
     done = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
     is_own = done["namespace"] in (DEFAULT, connection.namespace)
@@ -24,7 +24,7 @@ def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeou
 
 
 def undo_deployment(connection: OutputConnection, deployment_id: str) -> None:
-    """Roll the deployment back unless it has ended, and wait until that is done: before, the app takes no change."""
+    """Roll back a deployment unless it has ended, and wait, since the app accepts no changes until then."""
     path = f"/deployments/{deployment_id}"
 
     def has_ended() -> bool:
@@ -35,7 +35,7 @@ def undo_deployment(connection: OutputConnection, deployment_id: str) -> None:
     try:
         connection.ask(lambda client: client.post(f"{path}/rollback"))
     except ApiError:
-        if has_ended():  # Its failure has rolled it back meanwhile.
+        if has_ended():  # It failed and was rolled back automatically in the meantime.
             return
         raise
     wait_for_undo(connection, deployment_id, math.inf)

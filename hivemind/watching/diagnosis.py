@@ -1,4 +1,4 @@
-"""Why the containers of an app do not serve: the reason, the last lines of their output, and what to do next."""
+"""Explain why an app's containers are not serving: the reason, their last log lines, and what to do next."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from hivemind.deploying.connection import Connection
 
 SERVING = ("healthy", "none", "degraded")
-"""The health of containers that get requests."""
+"""The health statuses with which a container receives requests."""
 _LEAVING = ("stopping", "stopped", "completed")
 _FAULTS = ("crash_loop", "closed_port", "slow_start", "wrong_port")
-"""The findings that need an explanation even while the container gets requests."""
+"""The kinds of finding that need an explanation even while the container receives requests."""
 _LOG_LINES = 5
 _MOST = 3
-"""Containers that are explained. The others mostly have the same problem."""
+"""The maximum number of containers to explain. The others usually have the same problem."""
 _DOCTOR = "run `hivemind doctor` on that node"
 _ALERT_STEPS = {
     "address-stuck": "`hivemind address info {argument}` shows each node",
@@ -37,16 +37,16 @@ _ALERT_STEPS = {
     "port-closed": "free the port on that node, or publish another one",
     "reboot-failed": "`hivemind node reboot --status` shows the details",
 }
-"""By kind, the next step for alerts whose stored message may name none."""
+"""The suggested next step for each alert kind whose stored message may not include one."""
 
 
 def _format_app(app: str, namespace: str | None) -> str:
-    """Return the app as an argument of a command."""
+    """Format an app's name, with its namespace if needed, for use in a suggested command."""
     return app if namespace in (None, "default") or "/" in app else f"{app} -n {namespace}"
 
 
 def is_failing(container: Mapping[str, Any]) -> bool:
-    """Return whether a container lacks something for which there is a reason."""
+    """Return whether a container has a problem, with a message that explains it."""
     health = container.get("health")
     word = health["status"] if isinstance(health, Mapping) else health
     if not container.get("message"):
@@ -55,17 +55,17 @@ def is_failing(container: Mapping[str, Any]) -> bool:
 
 
 def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
-    """Return whether a container of the API has a finding of one of these kinds, also if an older node has sent it."""
+    """Return whether a container from the API has a finding of one of these kinds. Also handles older nodes."""
     if "findings" in container:
         return any(finding["kind"] in kinds for finding in container["findings"])
-    # Imported here, because lists from current nodes must not wait for it.
+    # Imported lazily, so that listings from current nodes do not pay for the import.
     from consensus.model.older_messages import read_findings
 
     return any(finding.kind in kinds for finding in read_findings(container.get("message", "")))
 
 
 def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
-    """Yield a line for each app among the containers that has a problem."""
+    """Yield one line, with a suggested next step, for each app that has a failing container."""
     seen = set()
     for container in containers:
         app, reason = container.get("app"), container.get("message")
@@ -77,7 +77,7 @@ def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def describe_alert(alert: Mapping[str, Any]) -> str:
-    """Return an alert's message, with the next step unless it names one."""
+    """Return an alert's message, with a suggested next step unless it already includes one."""
     message, kind = str(alert["message"]), alert.get("kind")
     if ADVICE in message:
         return message
@@ -90,13 +90,13 @@ def describe_alert(alert: Mapping[str, Any]) -> str:
 
 
 def explain(connection: Connection, app: str) -> None:
-    """Print to standard error why containers of the app do not serve. Prints nothing if all do."""
+    """Print to standard error why the app's containers are not serving. Print nothing if all are."""
     for text in connection.ask(lambda client: explain_containers(client, app)):
         click.echo(text, err=True)
 
 
 async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
-    """Return a text for each container that does not serve, up to `_MOST`."""
+    """Return an explanation for each container that is not serving, up to `_MOST` of them."""
     from hivemind.client import ClientError
 
     details = await client.get(f"/apps/{path_part(app)}")
@@ -109,11 +109,11 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
             reason = container["message"] or await _fetch_failed_check(client, container["id"])
             output = await _fetch_last_lines(client, container["id"]) if container["node_id"] else ""
         except ClientError as error:
-            # The node may be lost, which is then the reason.
+            # The container's node may be lost, in which case that is the reason.
             reason, output = container["message"] or str(error), ""
         if reason:
             where = f" on {container['node_id']}" if container["node_id"] else ""
-            # `app info` prints these texts, so they do not name it as the next command.
+            # Do not suggest `app info`, because that command prints these texts itself.
             remedy = suggest_remedy(argument, reason, output)
             step = f"Next: {remedy}" if remedy else ""
             texts.append(f"\n{container['id']}{where}: {reason}\n{output}{step}".rstrip("\n"))
@@ -121,7 +121,7 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
 
 
 async def _fetch_failed_check(client: AsyncRequests, container_id: str) -> str:
-    """Return the reason of the last health check, if it failed."""
+    """Return the error of the container's last health check, or "" if it passed."""
     report = await client.get(f"/health/container/{path_part(container_id)}")
     message = next((check["message"] for check in report["health_history"]), "")
     return f"the health check fails: {message}" if message else ""
@@ -135,5 +135,5 @@ async def _fetch_last_lines(client: AsyncRequests, container_id: str) -> str:
     except ApiError as error:
         if error.status != 404:
             raise
-        return ""  # It has never started.
+        return ""  # The container never started.
     return "".join(f"  {line}\n" for line in str(logs).splitlines()[-_LOG_LINES:])

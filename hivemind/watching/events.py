@@ -1,4 +1,4 @@
-"""Prints the progress that `hivemind.deploying` reports."""
+"""Print the progress events that `hivemind.deploying` reports."""
 
 from __future__ import annotations
 

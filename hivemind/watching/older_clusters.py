@@ -1,4 +1,7 @@
-"""Coordinates a deploy on a cluster below feature level 6, which cannot finish it or roll it back itself."""
+"""Coordinate a stack deploy from the client, for clusters below feature level 6.
+
+Such a cluster cannot finish or roll back a deploy by itself.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ from hivemind.watching.rollout_progress import wait_for_rollout
 from hivemind.watching.run_progress import wait_for_newest
 
 _UNATTENDED_S = 600.0
-"""How long the replicas of a push may take. The cluster has no deadline for them."""
+"""How long replicas may take to start in a deploy triggered by a Git push.
+
+The cluster sets no deadline for them.
+"""
 
 
 class _Failed(DeployError):
@@ -32,11 +38,12 @@ class _Failed(DeployError):
 
 
 class StagedDeploy(Struct, frozen=True):
-    """A deploy whose first stage was applied.
+    """A two-stage deploy whose first stage has been applied.
 
     Attributes:
-        connection: in the stack's namespace.
-        timeout_s: for each service. None for a push: nobody decides about its slow or paused apps, so they fail.
+        connection: a connection in the stack's namespace.
+        timeout_s: the timeout for each service. It is None for a Git push, where no user can decide about slow or
+            paused apps, so they count as failed.
     """
 
     connection: OutputConnection
@@ -44,9 +51,9 @@ class StagedDeploy(Struct, frozen=True):
     timeout_s: float | None
 
     def finish(self) -> None:
-        """Wait for the services, and send the last stage or roll back.
+        """Wait for the services, and then send the last stage or roll back.
 
-        Raises DeployError, ClientError, and Undecided if the timeout has passed.
+        Raises DeployError or ClientError, or Undecided on a timeout.
         """
         first, send_last = self.submission.response, self.submission.finish
         deferred = [each["name"] for each in first.get("deferred", ())]
@@ -71,7 +78,7 @@ class StagedDeploy(Struct, frozen=True):
 
     def _wait(self, changes: Sequence[dict[str, Any]]) -> None:
         failures, is_attended = dict[str, str](), self.timeout_s is not None
-        # Rollouts first: each gets its result, and none is cut short in the middle of a migration.
+        # Wait for rollouts first, so that each reaches its result and none is interrupted in the middle of a migration.
         for change in sorted(changes, key=lambda change: (not change.get("deployment_id"), change["change"] == "none")):
             name, deployment_id = change["name"], change.get("deployment_id")
             if failures and not deployment_id:
@@ -99,7 +106,7 @@ class StagedDeploy(Struct, frozen=True):
                 raise _Failed({name: f"job {name}: {error.format_message()}"}) from None
 
     def _undo(self, app: str, deployment_id: str | None) -> str:
-        """Undo a rollout that has stopped halfway, and return why the app has failed."""
+        """Roll back an app's unfinished rollout, and return why the app failed."""
         if not deployment_id:
             return f"{app} does not become healthy"
         undo_deployment(self.connection, deployment_id)
@@ -110,7 +117,10 @@ class StagedDeploy(Struct, frozen=True):
         return f"the update of {app} {outcome}: {status['message']}"
 
     def _roll_back(self, failed: Sequence[str]) -> bool:
-        """Return whether the stack was rolled back. An error is printed, so that it does not hide the first one."""
+        """Roll back the stack, and return whether that happened.
+
+        Errors are printed rather than raised, so that they do not hide the original failure.
+        """
         stack, first = self.submission.stack, self.submission.response
         if self.timeout_s is not None and not first.get("checkpoint"):
             return False

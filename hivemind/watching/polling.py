@@ -1,4 +1,4 @@
-"""Polls the API until a condition holds."""
+"""Poll the API until a condition holds."""
 
 from __future__ import annotations
 
@@ -15,18 +15,19 @@ from hivemind.terminal.remarks import print_remark
 
 _MAX_PAUSE_S = 3.0
 _PAUSE_S = 0.7
-"""Keeps a long wait under 100 requests a minute, which is all that nodes before 0.6.0 allow."""
+"""The poll interval. It keeps a long wait under 100 requests per minute, the limit of nodes before 0.6.0."""
 
 
 class Undecided(SystemExit):
-    """Ends a wait for something that may still succeed, because the time is over or it waits for a person."""
+    """Exits from a wait whose operation may still succeed: after a timeout, or if a user must act."""
 
 
 async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
     """Call `look` until it returns True, for at most `timeout_s`.
 
-    The client waits for its own node. A retryable status, as when another node restarts, is retried here. It is raised
-    if it lasts for `OUTAGE_S` or until the timeout, because then nothing is known about what the caller waits for.
+    The client itself waits out outages of its own node. This function retries retryable statuses, as when another node
+    restarts. It raises such an error if it persists for `OUTAGE_S` or until the timeout, because the outcome is then
+    unknown.
     """
     problem: ApiError | None = None
     answered_s = trio.current_time()
@@ -48,12 +49,12 @@ async def look_until(look: Callable[[], Awaitable[bool]], timeout_s: float = mat
 
 
 async def look_on_events(client: Client, resource: str, look: Callable[[], Awaitable[bool]], timeout_s: float) -> None:
-    """Poll as `look_until` does, but call `look` only after events of `resource`, or after some seconds without any."""
+    """Poll as `look_until` does, but call `look` only on events for `resource`, or every few seconds."""
     event_seen = trio.Event()
 
     async def listen() -> None:
         stream = client.events(resources=[resource])
-        # Events only shorten the pauses. If the cluster is really gone, `look` fails too.
+        # Ignore errors, because events only shorten the pauses. If the cluster is really down, `look` fails too.
         with suppress(ClientError):
             async with aclosing(stream):
                 async for _ in stream:

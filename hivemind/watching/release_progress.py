@@ -1,4 +1,4 @@
-"""Waits for the hooks of a release."""
+"""Wait for the hooks of a Helm release."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ _UNDER_WAY = ("pending-install", "pending-upgrade", "pending-rollback", "uninsta
 
 
 def follow(connection: OutputConnection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
-    """Return the release when no hooks run any more; None if it is gone. With `exits`, exits 1 if the change failed.
+    """Wait until a release's hooks have finished, and return the release, or None if it was deleted.
 
-    The node that carries out the change limits the time.
+    With `exits`, exit with status 1 if the change failed. There is no timeout here, because the node that executes the
+    change enforces it.
     """
-    # Slow to import, and most commands for charts do not wait.
+    # Imported lazily, because it is slow and most chart commands do not wait.
     from hivemind.terminal.progress import show_bar
 
     with show_bar(f"{name}: hooks are running"):
@@ -40,7 +41,7 @@ async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] |
 
     async def look() -> bool:
         nonlocal known
-        # The list is short, whereas the release has all its objects.
+        # Poll the list, which is small, rather than the release with all its objects.
         page = await client.request("GET", "/helm/releases", params={"namespace": namespace, "name": name})
         rows = page.data["releases"]
         known = bool(rows)

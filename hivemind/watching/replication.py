@@ -1,4 +1,4 @@
-"""Waits until volumes have the storage pool and the replicas that a command has asked for."""
+"""Wait until volumes have moved to the storage pool and been replicated, as a command requested."""
 
 from __future__ import annotations
 
@@ -14,17 +14,26 @@ from hivemind.watching.connection import OutputConnection
 from hivemind.watching.polling import look_until
 
 PATIENCE_S = 120.0
-"""The limit for steps that do not depend on the amount of data. The cluster reports a transfer that is stuck."""
+"""The timeout for steps whose duration is independent of data size.
+
+The cluster itself reports stuck transfers.
+"""
 
 
 def list_changed_volumes(changes: Iterable[Mapping[str, Any]], *, adds_database: bool = False) -> list[str]:
-    """Return the volumes to which a deploy may have added protection. A managed database adds it implicitly."""
+    """Return the volumes for which a deploy may have enabled replication or the storage pool.
+
+    With `adds_database`, unchanged volumes count too, because a managed database enables these implicitly.
+    """
     kinds = ("create", "update", "none") if adds_database else ("create", "update")
     return [each["name"] for each in changes if each["kind"] == "volume" and each["change"] in kinds]
 
 
 def wait_for_replication(connection: OutputConnection, volumes: Collection[str]) -> None:
-    """Print the progress of the volumes, and warn of those that are not protected in the end. Raises ClientError."""
+    """Wait for the volumes, printing their progress, and warn about any that end up unprotected.
+
+    Raises ClientError.
+    """
     with explain_interrupt("Stopped watching. Replication continues, and `hivemind volume ls` shows it."):
         if volumes:
             connection.run(lambda client: _wait(client, volumes))
@@ -35,7 +44,7 @@ async def _wait(client: Client, volumes: Collection[str]) -> None:
         try:
             await look_until(_VolumeWait(client, name).look)
         except ApiError as error:
-            # The change itself has succeeded, and the user may lack the permission to read volumes.
+            # Only warn: the change itself succeeded, and the user may lack permission to read volumes.
             warn(f"the replication of volume {name} could not be checked: {error}")
 
 

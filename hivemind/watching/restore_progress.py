@@ -1,4 +1,4 @@
-"""Waits for the restore of a stack, with a progress bar."""
+"""Wait for a stack restore, with a progress bar."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hivemind.watching.polling import look_until
 
 
 async def watch_restore(client: Client, started: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the restore once it has ended."""
+    """Wait until the restore `started` has ended, and return its final state."""
     row, title = dict(started), f"Restoring {started['stack']}"
     path = f"/stacks/{path_part(row['stack'])}/restores/{row['number']}"
 

@@ -1,4 +1,4 @@
-"""Waits for the steps of a deployment, and shows them."""
+"""Wait for the steps of an app's deployment, and show their progress."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from hivemind.terminal.remarks import Exit, explain_interrupt
 from hivemind.watching.polling import Undecided, look_on_events
 
 _PROBLEMS = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
-"""Statuses that end the wait without success, in words."""
+"""Maps each status that ends the wait without success to its description."""
 _FLAGS = {"promotion": "", "winner": " --variant NAME"}
-"""The decision that a deployment awaits → the flags of the promotion."""
+"""Maps the decision that a deployment is waiting for to the flags that `deployment promote` needs."""
 
 
 def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: float) -> str:
-    """Return the last message of the deployment when it is completed.
+    """Wait until a deployment is completed, and return its last message.
 
-    Exits 1 if it fails, is rolled back or paused, or after `timeout_s`.
+    Exits with status 1 if it fails, is rolled back or paused, or after `timeout_s`.
     """
     status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
     with explain_interrupt(f"{deployment_id} continues: {status}"), show_bar(f"{deployment_id}: starting") as progress:
@@ -33,7 +33,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
         outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")
         subject = f"the update of {last['app_name']} ({deployment_id})" if last.get("app_name") else deployment_id
         click.echo(f"hivemind: {subject} {outcome}: {last['message']}", err=True)
-        # Nodes of older versions do not report the failed replicas.
+        # Older nodes do not report the failed replicas.
         for replica in last.get("failed_replicas", ()):
             click.echo(f"\n{replica['container_id']} on {replica['node_id']}: {replica['message']}", err=True)
             click.echo(replica["logs"], nl=False, err=True)
@@ -51,7 +51,7 @@ def wait_for_undo(connection: Connection, deployment_id: str, timeout_s: float) 
 
 
 def is_rolling_back(connection: Connection, deployment_id: str) -> bool:
-    """Return whether the rollback of the deployment is under way, or has just ended."""
+    """Return whether the deployment is being rolled back, or already has been."""
     status = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))["status"]
     return status in ("rolling_back", "rolled_back")
 
@@ -65,7 +65,7 @@ def _describe_progress(status: Mapping[str, Any]) -> str:
         message = f"{status['status'].replace('_', ' ')}: {message}"
     elif status["status"] == "in_progress" and status["total_steps"] > 1:
         message = f"step {status['current_step']} of {status['total_steps']}: {message}"
-    # Nodes of earlier versions do not name the app.
+    # Older nodes do not report the app's name.
     return f"{status.get('app_name', 'update')}: {message}"
 
 

@@ -1,4 +1,4 @@
-"""Waits for the run of a job."""
+"""Wait for a job's run to finish."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def get_newest_run(job: Mapping[str, Any]) -> str:
 
 
 def wait_for_newest(connection: Connection, name: str, timeout_s: float) -> None:
-    """Wait for the newest run of a job, and raise click.ClickException if it fails or takes longer."""
+    """Wait for a job's newest run. Raises click.ClickException if it fails or exceeds `timeout_s`."""
     wait_for_run(
         connection,
         name,
@@ -33,7 +33,7 @@ def wait_for_newest(connection: Connection, name: str, timeout_s: float) -> None
 
 
 def wait_for_run(connection: Connection, name: str, run_id: str, timeout_s: float = math.inf) -> None:
-    """Wait for a run of the job `name`. Raises click.ClickException if it fails or takes longer."""
+    """Wait for a run of the job `name`. Raises click.ClickException if it fails or exceeds `timeout_s`."""
     from hivemind.watching.polling import look_until
 
     async def work(client: Client) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Waits for a stack deploy, and prints its progress and its result."""
+"""Wait for a stack deploy, and print its progress and its result."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 
 _MOST_URLS = 3
 _MOST_EXPLAINED = 3
-"""Services whose containers are explained after a timeout. The others mostly wait for these."""
+"""The maximum number of services to diagnose after a timeout. The others are usually waiting for these."""
 
 
 class DeployUnsuccessful(DeployError):
-    """A deploy has failed, was superseded, or has not ended. The details have been printed."""
+    """A deploy failed, was superseded, or did not finish. The details have already been printed."""
 
     def __init__(self, reason: str, exit_code: Exit = Exit.GENERAL) -> None:
         super().__init__(reason)
@@ -48,9 +48,10 @@ class DeployUnsuccessful(DeployError):
 def wait_for_submission(
     connection: OutputConnection, submission: Submission, timeout_s: float | None
 ) -> StackDeploy | None:
-    """Return the deploy when it has succeeded; None below level 6. Raises DeployUnsuccessful and ClientError.
+    """Wait for a submitted deploy to succeed, and return it, or None on a cluster below feature level 6.
 
-    `timeout_s` is the longest wait without progress; None for a push, which only the cluster's deadlines limit.
+    `timeout_s` is the maximum wait without progress. It is None for a Git push, which only the cluster's deadlines
+    limit. Raises DeployUnsuccessful or ClientError.
     """
     own = connection.in_namespace(submission.stack)
     if submission.number is not None:
@@ -70,7 +71,7 @@ def wait_for_submission(
 
 @contextmanager
 def exit_on_failure() -> Iterator[None]:
-    """Exit with the code of a DeployUnsuccessful."""
+    """If the block raises DeployUnsuccessful, exit with its exit code."""
     try:
         yield
     except DeployUnsuccessful as failure:
@@ -78,7 +79,7 @@ def exit_on_failure() -> Iterator[None]:
 
 
 def describe_next_steps(stack: str, number: int) -> str:
-    """Return how to resume the wait for an open deploy, and how to cancel it."""
+    """Return a message on how to resume watching an in-progress deploy, and how to cancel it."""
     return (
         f"Deploy {number} continues in the cluster. `hivemind stack wait {stack} --deploy {number}` resumes watching,"
         f" and `hivemind stack cancel {stack} --deploy {number}` cancels it."
@@ -86,9 +87,9 @@ def describe_next_steps(stack: str, number: int) -> str:
 
 
 def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout_s: float) -> StackDeploy:
-    """Print the progress of a deploy, and return it when it has ended. `connection` is in the stack's namespace.
+    """Print a deploy's progress until it ends, and return it. `connection` must be in the stack's namespace.
 
-    Raises DeployUnsuccessful if it is paused or makes no progress for `timeout_s`, and ClientError.
+    Raises DeployUnsuccessful if the deploy is paused or makes no progress for `timeout_s`. Also raises ClientError.
     """
     next_steps = describe_next_steps(stack, number)
     with explain_interrupt(f"Stopped watching. {next_steps}"):
@@ -106,7 +107,7 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
             if not (isinstance(error, ApiError) and error.status == 404):
                 print_remark(f"Stopped watching. {next_steps}")
             raise
-        # The cluster learns the volumes of an image only when it runs.
+        # Print the apps' warnings now, because the cluster learns an image's volumes only once it runs.
         for app in apps if connection.output == "table" else ():
             for text in app.get("warnings", ()) if app["replicas"] else ():
                 warn(text)
@@ -120,9 +121,9 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
 
 
 def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] = ()) -> None:
-    """Print the result of a deploy that has ended. Raises DeployUnsuccessful unless it has succeeded.
+    """Print the result of a finished deploy, and raise DeployUnsuccessful unless it succeeded.
 
-    `kept_edits`: warnings for the case of a rollback.
+    `kept_edits` are warnings to print if the deploy was rolled back.
     """
     subject = f"deploy {deploy.number} of stack {stack}"
     if deploy.status == "succeeded":
@@ -196,7 +197,7 @@ def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
 def _print_failures(stack: str, deploy: StackDeploy) -> None:
     """Report a failed deploy of a node before version 0.8.0, which names no root cause."""
     click.echo(f"hivemind: deploy {deploy.number} of stack {stack} failed: {deploy.message}", err=True)
-    # Each service that waits for a failed migration names the same replica.
+    # Deduplicate, because all services that wait for a failed migration report the same replica.
     _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
     if advice := _suggest_next_step(stack, deploy):
         click.echo(f"Next: {advice}", err=True)
@@ -231,7 +232,10 @@ def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
 
 
 async def _fetch_apps(deploy: StackDeploy, client: AsyncRequests) -> list[dict[str, Any]]:
-    """Return the apps of a deploy that has succeeded. An error does not change that result."""
+    """Fetch the apps of a successful deploy.
+
+    Errors only cause a warning, since the deploy has already succeeded.
+    """
     apps = []
     for name in (each.name for each in deploy.changes if each.kind == "app" and each.change != "delete"):
         try:

@@ -1,11 +1,12 @@
-"""DNS-01 challenges at the DNS providers that the program lego supports.
+"""Solves ACME DNS-01 challenges at any DNS provider that the lego executable supports.
 
-lego has no command that only sets a record: it does so as a step of an order. So its ACME server is a relay on
-loopback, which offers it the real server's challenge and lets it wait until that is decided. The order, its pauses and
-the certificate's key stay with the cluster. lego needs the account's key, from which it computes the record.
+lego has no command that only sets a record: it sets one as a step of an order. So lego is pointed at a fake ACME server
+on loopback, the relay. The relay offers lego the real server's challenge, and keeps it waiting until that challenge is
+decided. The real order, its backoff and the certificate's key stay with the cluster. lego needs only the account's key,
+from which it computes the record.
 
 records.py    sets a record for as long as a challenge needs it
-program.py    finds and starts lego, in its versions 4 and 5
-relay.py      the ACME server that lego talks to
-variables.py  which variables of a secret lego may get, and their redaction from its output
+program.py    finds and runs lego, version 4 or 5
+relay.py      the fake ACME server that lego talks to
+variables.py  filters the environment variables that lego gets from a secret, and redacts them from its output
 """

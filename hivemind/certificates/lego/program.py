@@ -1,4 +1,7 @@
-"""Finds and starts lego: without the rights of root, and with neither keys nor logins on its command line or a disk."""
+"""Finds and runs the lego executable, which sets the DNS records of ACME challenges.
+
+lego never runs as root, and keys and credentials are never put on its command line or on disk.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,12 @@ from hivemind.certificates.lego.relay import HOST, Relay, open_memory_file
 from runtime import oom_scores
 
 USER_ID = 65530
-"""Debian and systemd give it to no user. Other programs of `nobody` could read lego's variables."""
+"""The user ID that lego runs as. Debian and systemd assign it to no user.
+
+`nobody` is not used, because other programs that run as that user could read lego's environment.
+"""
 _ACCOUNT = "hivemind@localhost"
-"""Names the account in lego's folder. Only the relay gets it."""
+"""The name of the account in lego's working directory. It is sent only to the relay."""
 _HELP_TIMEOUT_S = 30.0
 _OF_DAEMON = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy", "SSL_CERT_FILE")
 _NOWHERE = "/nonexistent"
@@ -35,7 +41,7 @@ def find_lego() -> str | None:
 
 
 class Lego:
-    """The program on this machine. Raises AcmeError if there is none."""
+    """The lego executable on this machine. Raises AcmeError if it is not installed."""
 
     def __init__(self) -> None:
         path = find_lego()
@@ -47,7 +53,7 @@ class Lego:
         self.path = path
 
     async def describe(self, provider: str) -> str:
-        """Return lego's help about the variables of `provider`. Raises AcmeError."""
+        """Return lego's help text about the environment variables of `provider`. Raises AcmeError."""
         return await self._ask("dnshelp", f"--code={provider}")
 
     async def run_order(
@@ -60,11 +66,11 @@ class Lego:
         key: ec.EllipticCurvePrivateKey,
         resolvers: Sequence[tuple[str, int]],
     ) -> str:
-        """Have lego order a certificate for `domain` at `relay`, and return its output when it has ended.
+        """Run lego to order a certificate for `domain` from `relay`, and return its output when it exits.
 
         Args:
-            key: of the account.
-            resolvers: addresses with ports; none for those of the machine.
+            key: the ACME account's private key.
+            resolvers: (address, port) pairs. If empty, the machine's resolvers are used.
 
         Raises:
             AcmeError: lego cannot be started.
@@ -72,7 +78,8 @@ class Lego:
         flags = ["--path=.", f"--server={relay.url}/directory", f"--email={_ACCOUNT}", "--accept-tos"]
         flags += [f"--domains={domain}", f"--dns={provider}"]
         flags += [f"--dns.resolvers={f'[{host}]' if ':' in host else host}:{port}" for host, port in resolvers]
-        # The cluster waits for the name servers itself. Debian's lego does not tell its version.
+        # Disable lego's propagation check, which the cluster does itself. The flags depend on the version, which
+        # Debian's lego does not report.
         is_version_5 = "--account-id" in await self._ask("run", "--help")
         if is_version_5:
             arguments = ["run", *flags, "--dns.propagation.disable-ans", "--dns.propagation.disable-rns"]
@@ -87,7 +94,7 @@ class Lego:
             return await self._run(arguments, environment, folder, pass_fds=[key_file])
 
     async def _ask(self, *arguments: str) -> str:
-        # Version 4 makes its directory even to print help.
+        # Version 4 creates its directory even just to print help.
         with _make_folder() as folder, trio.move_on_after(_HELP_TIMEOUT_S):
             return await self._run(arguments, {}, folder)
         raise AcmeError(f"domains.dns_provider: {self.path} has not responded within {_HELP_TIMEOUT_S:g} s")
@@ -121,19 +128,19 @@ def _make_folder() -> tempfile.TemporaryDirectory[str]:
 
 
 def _prepare_folder(folder: Path, relay: Relay, key_file: int, is_version_5: bool) -> None:
-    """Give lego the relay's CA, and an account whose key is a link to the open file `key_file`."""
+    """Write the relay's CA and an account into lego's directory. The account's key links to `key_file`."""
     account = folder / "accounts" / f"{HOST}_{relay.port}" / _ACCOUNT
     keys = account if is_version_5 else account / "keys"
     keys.mkdir(parents=True)
     (keys / f"{_ACCOUNT}.key").symlink_to(f"/proc/self/fd/{key_file}")
     (folder / "relay.pem").write_text(relay.ca)
     if is_version_5:
-        # Without this file, it would make a key of its own.
+        # Without this file, lego would generate its own account key.
         (account / "account.json").write_bytes(msgspec.json.encode({"id": _ACCOUNT, "email": _ACCOUNT}))
 
 
 def _hand_over(folder: Path) -> None:
     if os.geteuid() == 0:
-        # The folder itself comes last, so that nobody else can change what is in it meanwhile.
+        # Change the folder's owner last, so that nobody else can modify its contents in the meantime.
         for path in [*folder.rglob("*"), folder]:
             os.lchown(path, USER_ID, USER_ID)

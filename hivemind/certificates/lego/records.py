@@ -1,4 +1,4 @@
-"""Has lego set the DNS record of a challenge at the user's provider, and remove it afterwards."""
+"""Runs lego to set an ACME challenge's record at the user's DNS provider, and to remove it afterwards."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from hivemind.certificates.lego.variables import hide_values, list_allowed, pars
 log = structlog.get_logger()
 
 SET_TIMEOUT_S = 600.0
-"""Some providers answer only when their name servers have the record."""
+"""The timeout for setting a record. Some providers respond only once their name servers have the record."""
 _REMOVAL_TIMEOUT_S = 15 * POLL_S + 120.0
 _HURRIED_REMOVAL_S = 5.0
-"""When the daemon stops or no longer leads."""
+"""The shorter timeout for removing a record, used when the daemon is stopping or has lost leadership."""
 _PROGRESS = re.compile(r"\[INFO]|\bINFO\b")
 _TIMESTAMP = re.compile(r"^\d{4}[-/][-/\d]+[ T][\d:.+Z-]+ ")
 _NOT_REMOVED = re.compile(r"cleaning up failed.*", re.IGNORECASE)
@@ -32,13 +32,13 @@ _LONGEST_REASON = 600
 
 
 class LegoRecords:
-    """As `DnsRecords`.
+    """Implements `DnsRecords` by running lego.
 
     Args:
-        provider: lego's code for it, such as `cloudflare`.
-        read_secret: returns the text with the provider's variables. Raises AcmeError.
-        client: has the account.
-        turn: held while lego runs, because some providers rewrite the whole zone for each record.
+        provider: lego's code for the DNS provider, such as `cloudflare`.
+        read_secret: returns the text with the provider's environment variables. Raises AcmeError.
+        client: the ACME client, which supplies the account's key.
+        turn: a lock that is held while lego runs, because some providers rewrite the whole zone for each record.
     """
 
     def __init__(
@@ -52,11 +52,14 @@ class LegoRecords:
 
     @asynccontextmanager
     async def record(self, domain: str, answer: str) -> AsyncIterator[None]:
-        """Give `domain` the record for the key authorization `answer` while the context is open. Raises AcmeError."""
+        """Publish the challenge record of `domain` for as long as the context is open. Raises AcmeError.
+
+        `answer` is the key authorization.
+        """
         lego = Lego()
         variables = await self._read_variables(lego)
         name = await self._lookups.follow_aliases(name_record(domain))
-        # lego would also follow the CNAME of a wildcard.
+        # Without this, lego would also follow a CNAME that comes from a wildcard.
         own = {"LEGO_DISABLE_CNAME_SUPPORT": "true"} if name == name_record(domain) else {}
         async with self._turn:
             with socket.create_server((HOST, 0)) as listener:
@@ -82,7 +85,7 @@ class LegoRecords:
 
 
 class _Run:
-    """One run of lego. `order` starts it with `variables`, and returns its output."""
+    """One execution of lego. `order` starts it with `variables`, and returns its output."""
 
     def __init__(self, relay: Relay, order: Callable[[], Awaitable[str]], variables: Mapping[str, str]) -> None:
         self._relay = relay
@@ -96,7 +99,7 @@ class _Run:
 
     @asynccontextmanager
     async def hold_record(self, name: str) -> AsyncIterator[None]:
-        """Open the context when the record is set, and have lego remove it at the end. Raises AcmeError."""
+        """Enter the context once lego has set the record, and let lego remove it on exit. Raises AcmeError."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run, name)
             try:

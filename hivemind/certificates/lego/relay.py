@@ -1,4 +1,7 @@
-"""An ACME server on loopback with one challenge, for one run of lego. It never issues a certificate."""
+"""A fake ACME server on loopback that makes lego set the DNS record for a real server's challenge.
+
+It serves one challenge for one run of lego, and never issues a certificate.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +28,12 @@ from runtime.system_calls import create_memory_file
 
 HOST = "127.0.0.1"
 POLL_S = 12
-"""lego's first pause between looks at the challenge. Pauses grow 15-fold, and it gives up after 100 times this."""
+"""lego's initial interval for polling the challenge.
+
+lego increases the interval up to 15 times this value, and gives up after 100 times this value.
+"""
 _HOLD_S = 10.0
-"""How long a look waits for the end of the challenge. lego waits 15 s or more for an answer."""
+"""How long a poll is held open while waiting for the challenge to end. lego's request timeout is at least 15 s."""
 _CONNECTION_S = 30.0
 _LARGEST_REQUEST_BYTES = 64 * 1024
 
@@ -43,7 +49,7 @@ class _Signer(Struct):
 
 @contextmanager
 def open_memory_file(data: bytes) -> Iterator[int]:
-    """Yield the descriptor of a file with `data` that is on no disk."""
+    """Yield the descriptor of an in-memory file that contains `data`."""
     with open(create_memory_file("lego"), "wb") as file:
         file.write(data)
         file.flush()
@@ -51,16 +57,16 @@ def open_memory_file(data: bytes) -> Iterator[int]:
 
 
 class Relay:
-    """Offers lego a challenge, and keeps that open until `is_over` is set.
+    """A fake ACME server that offers lego one challenge, and keeps it pending until `is_over` is set.
 
     Args:
         listener: a listening socket at `HOST`.
-        domain, token: of the real server's challenge.
+        domain, token: the domain and token of the real server's challenge.
         jwk: the account's public key. With another key, lego would set a wrong record.
 
     Attributes:
-        ca: what lego has to trust, in PEM.
-        is_set: set when lego reports that the record is there.
+        ca: the CA certificate that lego must trust, in PEM.
+        is_set: set when lego reports that the record exists.
     """
 
     def __init__(self, listener: socket.socket, domain: str, token: str, jwk: Mapping[str, str]) -> None:
@@ -82,14 +88,17 @@ class Relay:
             self._tls.load_cert_chain(f"/proc/self/fd/{file}")
 
     async def serve(self) -> None:
-        """Run until cancelled."""
+        """Serve requests until cancelled."""
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._listener.dup()))
         await trio.serve_listeners(
             self._serve_connection, [trio.SSLListener(listener, self._tls, https_compatible=True)]
         )
 
     async def _serve_connection(self, stream: trio.abc.Stream) -> None:
-        """Answer one request. lego reports a broken connection itself, and those of other programs do not matter."""
+        """Serve one request.
+
+        Broken connections are ignored: lego reports its own, and those of other programs do not matter.
+        """
         with trio.move_on_after(_CONNECTION_S), suppress(trio.BrokenResourceError, h11.ProtocolError):
             http, request, body = h11.Connection(h11.SERVER), None, b""
             while not isinstance(event := http.next_event(), h11.EndOfMessage):
@@ -117,7 +126,7 @@ class Relay:
                 await stream.send_all(http.send(part) or b"")
 
     async def _answer(self, path: str, body: bytes) -> tuple[int, Any, str]:
-        """Return the status, the JSON body and the Location of the answer to a request."""
+        """Return the status, JSON body and Location header of the response to a request."""
         if path in ("/directory", "/newNonce"):
             return 200, {name: f"{self.url}/{name}" for name in ("newNonce", "newAccount", "newOrder")}, ""
         signer = _read_signer(body)
@@ -136,14 +145,14 @@ class Relay:
             if self.is_set.is_set():
                 with trio.move_on_after(_HOLD_S):
                     await self.is_over.wait()
-            # After a failed challenge, lego removes the record and ends.
+            # Report the challenge as failed, which makes lego remove the record and exit.
             status = "invalid" if self.is_over.is_set() else "pending"
             return 200, {"status": status, "identifier": identifier, "challenges": [challenge]}, ""
         return 200, {"status": "valid"}, self._account
 
 
 def _read_signer(body: bytes) -> _Signer:
-    """Return whom a request names as its signer; nobody if it is no JWS."""
+    """Return the signer that a request's JWS header names, or an empty signer if the body is not a JWS."""
     try:
         header = base64.urlsafe_b64decode(msgspec.json.decode(body, type=_Signed).protected + "==")
         return msgspec.json.decode(header, type=_Signer)

@@ -1,7 +1,8 @@
-"""The variables that lego gets from a secret. Pure.
+"""Parses and filters the environment variables that lego gets from a secret.
 
-Who writes the secret need not have power over the nodes. So lego gets only the variables that it documents for the
-provider, and none that name a file. That leaves out those of the loader, of Go, of lego and of the clouds' libraries.
+The author of the secret may not have node-level privileges. So lego gets only the variables that it documents for the
+DNS provider, and none that name a file. This excludes the variables of the dynamic loader, of Go, of lego itself and of
+cloud SDKs.
 """
 
 from __future__ import annotations
@@ -19,22 +20,22 @@ _DOCUMENTED = re.compile(r'^\s*- "([A-Z0-9_]+)":(.*)$', re.MULTILINE)
 _NAMES_FILE = re.compile(r".*_(FILE|PATH|DIR|PROFILE|LOAD_CONFIG)")
 _DESCRIBES_FILE = re.compile(r"\bpath\b|\bfile location\b", re.IGNORECASE)
 _USUAL_NAME = re.compile(r"[A-Z][A-Z0-9]*(_[A-Z0-9]+)+|[A-Z]{1,8}")
-"""Other text before an equals sign may be a token in base64."""
+"""The variable names that are safe to quote in an error. Other text before an equals sign may be a base64 token."""
 _CONFIDENTIAL = re.compile(r"KEY|SECRET|PASS|TOKEN")
 _SHORTEST_HIDDEN = 8
 
 
 def list_allowed(help_text: str) -> list[str]:
-    """Return the variables in the output of `lego dnshelp -c PROVIDER` that name no file."""
+    """Return the variables in the output of `lego dnshelp -c PROVIDER`, except those that name a file."""
     documented = _DOCUMENTED.findall(help_text)
     return [name for name, about in documented if not _NAMES_FILE.fullmatch(name) and not _DESCRIBES_FILE.search(about)]
 
 
 def parse_variables(text: str, allowed: Collection[str]) -> dict[str, str]:
-    """Return the variables in lines of `NAME=VALUE`. Quotes around a value are removed, and nothing is expanded.
+    """Parse lines of `NAME=VALUE`. Quotes around a value are removed, and nothing is expanded.
 
     Raises:
-        AcmeError: a line has another form, or its name is not in `allowed`. The message has no value.
+        AcmeError: a line is malformed, or its name is not in `allowed`. The message never contains a value.
     """
     variables: dict[str, str] = {}
     choices = f"with one of {', '.join(allowed)}"
@@ -55,10 +56,13 @@ def parse_variables(text: str, allowed: Collection[str]) -> dict[str, str]:
 
 
 def hide_values(text: str, variables: Mapping[str, str]) -> str:
-    """Return `text` with the variables' names in place of their values: errors of providers quote URLs with tokens."""
+    """Redact `text` by replacing the variables' values with their names.
+
+    Providers' error messages may quote URLs that contain tokens.
+    """
     names: dict[str, str] = {}
     for name, value in variables.items():
-        # A value may be a list of logins, a URL with one, or JSON.
+        # Also redact the parts of a value, which may be a list of credentials, a URL with credentials, or JSON.
         pieces = re.split(r'(?<=http)://|(?<=https)://|[\s:,@"]', value)
         parts = [part for part in (value, *pieces) if len(part) >= _SHORTEST_HIDDEN]
         for part in [*parts, value] if value and _CONFIDENTIAL.search(name) else parts:

@@ -6,7 +6,7 @@ apps/          commands for apps, deployments, jobs and pipelines
 backups/       commands that back up and restore whole stacks
 cluster/       commands for the cluster, its nodes and cloud machines
 config/        commands for secrets and config files
-containers/    commands that list, enter and copy from containers
+containers/    commands that list containers, run programs in them and copy files
 helm/          commands for Helm charts and releases
 images/        commands for images and registries
 monitoring/    commands that show status, logs, events and alerts

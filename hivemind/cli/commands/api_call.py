@@ -1,4 +1,4 @@
-"""``hivemind api``: requests to any path of the API."""
+"""The ``hivemind api`` command, which sends a raw request to any path of the API."""
 
 from __future__ import annotations
 

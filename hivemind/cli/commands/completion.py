@@ -1,4 +1,7 @@
-"""``hivemind completion bash|zsh|fish``; connection/completed_names.py completes the names of resources."""
+"""The ``hivemind completion bash|zsh|fish`` command, which prints a shell completion script.
+
+connection/completed_names.py completes the names of resources.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Translates the commands of Docker, Swarm, docker compose, kubectl and Nomad.
+"""Translates the commands of Docker, Swarm, docker compose, kubectl and Nomad to Hivemind commands.
 
-commands.py         commands of Docker, Swarm, kubectl and Nomad, and what they mean here
-completed_words.py  what completion offers after the first word of another tool, such as ``get``
-compose.py          commands of docker compose, and what they mean here
-kubectl.py          commands of kubectl whose flags have another form here
-swarm.py            the flags of ``docker service create`` and ``docker service update``, and what they are here
+commands.py         pattern rules that translate commands of Docker, Swarm, kubectl and Nomad
+completed_words.py  shell completion after the first word of another tool's command, such as ``get``
+compose.py          translates docker compose commands
+kubectl.py          translates kubectl commands whose flags have a different form in Hivemind
+swarm.py            translates the flags of ``docker service create`` and ``docker service update``
 """

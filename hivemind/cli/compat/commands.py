@@ -1,14 +1,15 @@
-"""Commands of Docker, Swarm, kubectl and Nomad, and what they mean here. Pure.
+"""Translates commands of Docker, Swarm, kubectl and Nomad to Hivemind commands, using pattern rules.
 
-A rule has a pattern of the words that users type, and the words of the command here or a sentence that names it.
+Each rule maps a pattern of typed words either to the equivalent Hivemind command, or to a hint about what to use
+instead. The pattern syntax is:
 
-    pull                  a word
+    pull                  a literal word
     swarm|docker          one of several words
-    {app}                 any word that is no flag
-    [worker]              a word or flag that may be there, and is dropped
-    --image={image}       a flag at any place, with its value
+    {app}                 any word that is not a flag
+    [worker]              an optional word or flag, which is dropped
+    --image={image}       a flag at any position, with its value
     {container}={image}   a word with both parts
-    ...                   all other words, in their order. In the command here, `--...` are those after --
+    ...                   all remaining words, in order. In the Hivemind command, `--...` stands for those after --
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _KINDS = re.compile(
     r"(?:pods?|po|deploy(?:ments?)?|svc|services?|sts|statefulsets?|ds|daemonsets?)(?:\.apps)?"
     r"|(?:jobs?|cronjobs?|cj)(?:\.batch)?"
 )
-"""What kubectl writes before a name, as in ``deploy/web`` or ``deploy web``."""
+"""The resource kinds that kubectl puts before a name, as in ``deploy/web`` or ``deploy web``."""
 _PLACEHOLDER = re.compile(r"\{(\w+)\}")
 
 MEANINGS = {
@@ -161,7 +162,10 @@ MEANINGS = {
     "token create|list": "cluster token",
     "etcd-snapshot save {file}": "admin backup {file}",
 }
-"""Pattern → the command here. Words that `synonyms.py` knows, such as ``pods`` and ``rm``, need no rule."""
+"""Maps patterns to the equivalent Hivemind commands.
+
+Synonyms that `synonyms.py` resolves, such as ``pods`` and ``rm``, need no rule.
+"""
 
 ANSWERS = {
     "attach ...": "`hivemind logs --follow {app}` shows the output, and `hivemind exec -it {app} sh` starts a shell",
@@ -282,15 +286,17 @@ ANSWERS = {
     "watch ...": "`hivemind ps --watch`, and the same with all lists",
     "ls|list ...": "`hivemind ps` lists containers, `hivemind app ls` apps",
 }
-"""Pattern → the commands here that have this meaning, where it takes more than other words. ``{app}`` is the name that
-the user typed."""
+"""Maps patterns that have no direct translation to a hint about which Hivemind commands to use instead.
+
+``{app}`` stands for the name that the user typed.
+"""
 
 
 class Meaning(NamedTuple):
-    """Either the words of the command here, or an answer for the user.
+    """The translation of another tool's command: either the Hivemind command's `words`, or a hint in `answer`.
 
-    `may_lack`: whether it is a success if what the command names does not exist. `warnings` name the flags that
-    have no effect here.
+    `may_lack` says whether the command succeeds even if the object that it names does not exist. `warnings` describes
+    the flags that have no effect in Hivemind.
     """
 
     words: Sequence[str] = ()
@@ -300,11 +306,11 @@ class Meaning(NamedTuple):
 
 
 _OWN_COMMANDS = {("env", verb) for verb in ("ls", "list", "set", "unset", "import")}
-"""In these, the second word is no app."""
+"""Hivemind's own `env` subcommands, whose second word must not be taken for an app name."""
 
 
 def translate_habit(words: Sequence[str]) -> Meaning | None:
-    """Return what the words of another tool mean here; None for words that no rule knows."""
+    """Translate another tool's command using the pattern rules. Return None if no rule matches."""
     if tuple(words[:2]) in _OWN_COMMANDS:
         return None
     for pattern, target in MEANINGS.items():
@@ -322,7 +328,7 @@ def translate_habit(words: Sequence[str]) -> Meaning | None:
 
 
 def _substitute(target: str, values: Mapping[str, str], rest: Sequence[str]) -> list[str]:
-    """Return the words of the command here."""
+    """Build the Hivemind command from a rule's `target`, filling in the placeholders and the remaining words."""
     end = rest.index("--") if "--" in rest and "--..." in target else len(rest)
     made: list[str] = []
     for word in target.split():
@@ -340,7 +346,7 @@ def _fill(text: str, values: Mapping[str, str]) -> str:
 
 
 def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str]] | None:
-    """Return the values of the placeholders, and the words that `...` stands for."""
+    """Match `words` against `pattern`. Return the placeholder values and the words that `...` matched, or None."""
     commands = _list_commands(pattern)
     parts, left = pattern.split()[len(commands) :], list(words[len(commands) :])
     values: dict[str, str] = {}
@@ -358,12 +364,15 @@ def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str
 
 
 def _list_commands(pattern: str) -> list[str]:
-    """Return the words at the beginning of a pattern that are neither flags nor placeholders."""
+    """Return the leading literal words of a pattern, before any flag or placeholder."""
     return list(takewhile(lambda part: part[0].isalpha(), pattern.split()))
 
 
 def _take_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
-    """Take ``--image={image}``, ``--availability=drain`` or ``--force`` out of `left`, wherever it is."""
+    """Match a flag pattern such as ``--image={image}`` or ``--force`` anywhere in `left`, and remove the flag.
+
+    Returns whether it matched. Placeholder values are stored in `values`.
+    """
     flag, equals, wanted = part.partition("=")
     for place, word in enumerate(left):
         if word == "--":
@@ -385,7 +394,10 @@ def _take_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
 
 
 def _take_word(part: str, left: list[str], values: dict[str, str]) -> bool:
-    """Take the first word that is no flag. A kind of kubectl before a name, as in ``deploy web``, is dropped."""
+    """Match a placeholder against the first word in `left` that is not a flag, and remove the word.
+
+    A kubectl resource kind before the name, as in ``deploy web``, is dropped. Returns whether it matched.
+    """
     pattern, _, endings = part.rpartition("}")
     if left and not left[0].startswith("-") and _KINDS.fullmatch(left[0]) and left[1:2] and left[1][0] != "-":
         del left[0]
@@ -396,7 +408,10 @@ def _take_word(part: str, left: list[str], values: dict[str, str]) -> bool:
 
 
 def _take_value(pattern: str, value: str, values: dict[str, str]) -> bool:
-    """Match a word with a placeholder. `pattern` is ``{name}``, or ``{name}={other}`` for a value with two parts."""
+    """Bind `value` to a placeholder in `values`, and return whether it matched.
+
+    `pattern` is ``{name}``, or ``{name}={other}`` for a value with two parts.
+    """
     names = _PLACEHOLDER.findall(pattern)
     parts = value.split("=", len(names) - 1)
     values.update(zip(names, parts, strict=False))
@@ -404,13 +419,15 @@ def _take_value(pattern: str, value: str, values: dict[str, str]) -> bool:
 
 
 def drop_kind(names: Sequence[str]) -> list[str]:
-    """Return the names without kubectl's kind, as in ``deploy web db`` or ``deploy/web``."""
+    """Strip kubectl's resource kind from names such as ``deploy web db`` or ``deploy/web``."""
     names = names[1:] if len(names) > 1 and _KINDS.fullmatch(names[0]) else names
     return [split_kind(name)[-1] for name in names]
 
 
 def split_kind(name: str) -> list[str]:
-    """Split ``deploy/web`` into ``deploy`` and ``web``. Other names, such as ``shop/web`` with a namespace, stay
-    whole."""
+    """Split ``deploy/web`` into its kubectl resource kind and its name.
+
+    Other names, such as ``shop/web`` with a namespace, are not split.
+    """
     kind, _, rest = name.partition("/")
     return [kind, rest] if rest and _KINDS.fullmatch(kind) else [name]

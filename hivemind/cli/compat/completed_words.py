@@ -1,4 +1,4 @@
-"""What completion offers after the first word of another tool, such as ``get``."""
+"""Shell completion for the word that follows another tool's verb, such as kubectl's ``get``."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PROJECT = (
     "config", "cp", "down", "events", "exec", "images", "kill", "logs", "ls", "port", "ps", "restart", "run", "scale",
     "start", "stats", "stop", "top", "up",
 )  # fmt: skip
-"""Commands of docker compose."""
+"""The docker compose subcommands to offer."""
 _AFTER = {
     "compose": PROJECT,
     "describe": KINDS,
@@ -25,7 +25,7 @@ _AFTER = {
 
 
 def find_continuations(words: Sequence[str]) -> click.Group | None:
-    """Return a group with the words that may follow, if `words` is only such a first word."""
+    """Return a group of completion candidates if `words` is just one such verb, and otherwise None."""
     if len(words) != 1 or words[0] not in _AFTER:
         return None
     return click.Group(words[0], commands={name: click.Command(name) for name in _AFTER[words[0]]})

@@ -1,6 +1,7 @@
-"""Commands of docker compose, and what they mean here. Pure.
+"""Translates docker compose commands to Hivemind commands.
 
-A project is a stack. Namespaces with a dot are those of compose files: ``.`` of the one in this directory.
+A Compose project corresponds to a stack. In the translated commands, a namespace that contains a dot is the path of a
+Compose file, and stands for that file's project. ``.`` means the project in the current directory.
 """
 
 from __future__ import annotations
@@ -11,9 +12,9 @@ from hivemind.cli.compat.commands import Meaning
 
 _NAME, _FILE = ("-p", "--project-name"), ("-f", "--file")
 _OF_PROJECT = (*_NAME, *_FILE, "--env-file", "--profile")
-"""Flags before the command, each with a value."""
+"""Compose's global flags, which come before the subcommand and each take a value."""
 NEEDLESS = ("--remove-orphans", "--wait", "--quiet-pull", "--no-color", "-y")
-"""Flags for what happens anyway."""
+"""Flags that are dropped silently, because they ask for what Hivemind does anyway."""
 _GRACE = "containers get the time of their `stop_grace_period`"
 _IGNORED = {
     "-t": _GRACE,
@@ -22,13 +23,13 @@ _IGNORED = {
     "--no-recreate": "services that differ from the files are updated; name the others to start only those",
     "--no-log-prefix": "`hivemind logs SERVICE` shows lines without a prefix",
 }
-"""Flags without an effect, each with what happens instead."""
+"""Flags that have no effect, each with an explanation of what happens instead."""
 _LONG = {"-f": "--file"}
 _RENAMED = {"--wait-timeout": "--timeout"}
 _VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout", "--format", "--filter", "--status", "--scale", "--pull")
 _EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
 _READING = ("up", "config", "convert")
-"""The commands that read the project's files."""
+"""The subcommands that read the project's files."""
 _SAME = {
     "ls": "stack ls",
     "version": "version",
@@ -44,9 +45,9 @@ _ANSWERS = {
 
 
 def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | None:
-    """Return what ``compose …``, ``up`` or ``down`` mean here; None for other words.
+    """Translate ``compose …``, ``up`` or ``down``. Return None for any other command.
 
-    `on_terminal`: whether input and output are a terminal, which `exec` passes on.
+    `on_terminal` says whether input and output are a terminal, in which case `exec` allocates a TTY.
     """
     if words[0] not in ("compose", "up", "down"):
         return None
@@ -64,7 +65,8 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
     meaning = _translate_verb(verb, given, project, on_terminal=on_terminal)
     if meaning is None:
         return None
-    # These two have flags of their own, before the words of the container's command. With `logs`, -t is another flag.
+    # `run` and `exec` are skipped, because they have their own flags followed by the container's command. For `logs`,
+    # -t is a different flag.
     named = [] if verb in ("run", "exec") else [word.partition("=")[0] for word in given]
     ignored = {flag: _IGNORED[flag] for flag in named if flag in _IGNORED and (verb, flag) != ("logs", "-t")}
     if verb not in (*_READING, "run"):
@@ -78,7 +80,10 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Meaning | N
 def _translate_verb(
     verb: str, given: Sequence[str], project: Sequence[tuple[str, str]], *, on_terminal: bool
 ) -> Meaning | None:
-    """Translate a command with its words `given`. `project` has the flags before it, with their values."""
+    """Translate the Compose subcommand `verb` with its arguments `given`.
+
+    `project` has the global flags that preceded it, with their values.
+    """
     names = [value for flag, value in project if flag in _NAME]
     stack = [*names, *(value for flag, value in project if flag in _FILE), "."][0]
     flags, services = _split_flags(given)
@@ -123,7 +128,7 @@ def _translate_verb(
         case _ if verb in _OF_SERVICES:
             return Meaning([*_OF_SERVICES[verb].split(), *of_stack, *given])
         case "kill" | "start" | "stop" if not (services or flags):
-            # The stack's commands also suspend and resume the services that have a schedule.
+            # Use the stack's own commands, because they also suspend and resume scheduled services.
             return Meaning(["stack", _OF_ALL_OR_SOME[verb], stack], may_lack=verb != "start")
         case _ if verb in _OF_ALL_OR_SOME:
             return Meaning([_OF_ALL_OR_SOME[verb], *of_stack, *(services or ["--all"]), *flags])
@@ -132,7 +137,7 @@ def _translate_verb(
 
 
 def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return the flags that matter here, with their values, and the services."""
+    """Split the arguments into the flags that Hivemind uses, with their values, and the service names."""
     flags, services, left = list[str](), list[str](), list(given)
     while left:
         word = left.pop(0)
@@ -145,13 +150,13 @@ def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
 
 
 def _translate_tail(words: Sequence[str]) -> list[str]:
-    """Translate ``-n 5``. With another value, -n names a namespace, as everywhere here."""
+    """Translate ``-n 5`` to ``--tail 5``. With any other value, -n names a namespace, as in all Hivemind commands."""
     pairs = zip(words, [*words[1:], ""], strict=False)
     return ["--tail" if word == "-n" and (after.isdecimal() or after == "all") else word for word, after in pairs]
 
 
 def _translate_exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:
-    """Translate `exec`, which has a terminal unless ``-T`` is given, as in docker compose."""
+    """Translate the arguments of `exec`, which allocates a TTY unless ``-T`` is given, as in docker compose."""
     place = 0
     while place < len(given) and given[place].startswith("-"):
         place += 2 if given[place] in _EXEC_VALUES else 1

@@ -1,4 +1,7 @@
-"""Commands of kubectl whose flags have another form here. Pure. The others are in commands.py."""
+"""Translate kubectl commands whose flags differ from Hivemind's into Hivemind commands. Does no I/O.
+
+The other kubectl commands are translated in commands.py.
+"""
 
 from __future__ import annotations
 
@@ -8,17 +11,17 @@ from collections.abc import Callable, Sequence
 from hivemind.cli.compat.commands import Meaning, drop_kind
 
 _SWITCHES = ("--all", "--list", "--overwrite", "--record", "-d")
-"""All other flags of these commands have a value."""
+"""The flags of these commands that take no value. All other flags take one."""
 _WITH_VALUES = (
     "--cascade", "--context", "--field-selector", "--file", "--filename", "--filter", "--format", "--grace-period",
     "--namespace", "--output", "--selector", "--server", "--sort-by", "--template", "--timeout", "--token",
     "-f", "-l", "-n", "-o",
 )  # fmt: skip
-"""Flags of ``get``, ``describe`` and ``delete`` here and of kubectl, if their value is a word of its own."""
+"""The flags of ``get``, ``describe`` and ``delete`` that take the next word as their value."""
 _OF_LISTS = {"-w", "--watch", "--no-headers", "--show-labels"}
-"""Flags of ``get`` that only lists have here."""
+"""The flags of ``get`` that Hivemind supports only when listing resources."""
 _BARE_FORMAT = re.compile(r"(-o=?|--output=)?(?:(?:go-)?template(?:-?file)?|jsonpath)")
-"""An output format without the template that it needs."""
+"""Matches an output format, such as ``-o jsonpath``, that is missing its template."""
 _NEEDLESS = ("--current-replicas", "--overwrite", "--record")
 _RESOURCES = {
     "requests": {"cpu": "--cpu", "memory": "--memory"},
@@ -27,11 +30,11 @@ _RESOURCES = {
 
 
 def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
-    """Split ``get deploy,svc web`` and ``get deploy/web svc/web`` into a command for each kind, all with the same
-    flags.
+    """Split a kubectl command that names several resource kinds into one command per kind.
 
-    Other words of ``get``, ``describe`` and ``delete`` make one command. Names come before the flags. ``delete web``
-    is ``rm web``.
+    Examples are ``get deploy,svc web`` and ``get deploy/web svc/web``. Every resulting command gets the same flags,
+    placed after the names. Any other ``get``, ``describe`` or ``delete`` stays a single command. ``delete web`` becomes
+    ``rm web``.
     """
     verb, names, flags, left = words[0], list[str](), list[str](), list(words[1:])
     while left:
@@ -59,7 +62,8 @@ def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[
     else:
         return [[verb, *flags]]
     if verb == "delete":
-        # One name each: a second one would mean a run of a job, and services may go with their apps.
+        # One name per command: a second name would be read as a job's run, and deleting an app may also delete its
+        # services.
         singles = [(kind, [name]) for kind, group in groups.items() for name in group]
         return [[verb, kind, *group, *flags] for kind, group in singles or groups.items()]
     if verb == "get" and _OF_LISTS.intersection(flags) and all(len(group) < 2 for group in groups.values()):
@@ -68,7 +72,7 @@ def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[
 
 
 def _translate_template(flags: list[str]) -> list[str]:
-    """Turn ``--template T`` into ``--output=go-template=T``, or into a part of the ``-o`` that needs it."""
+    """Turn ``--template T`` into ``--output=go-template=T``, or append T to an ``-o`` flag that has none."""
     templates = [flag.partition("=")[2] for flag in flags if flag.startswith("--template=")]
     if not templates:
         return flags
@@ -82,12 +86,15 @@ def _translate_template(flags: list[str]) -> list[str]:
 
 
 def _parse_kind(name: str) -> str:
-    """Return the kind in a name: ``deployments`` for ``deployments.apps/web``."""
+    """Return the resource kind of a kubectl name: ``deployments`` for ``deployments.apps/web``."""
     return name.partition("/")[0].partition(".")[0]
 
 
 def translate_kubectl(words: Sequence[str]) -> Meaning | None:
-    """Return what ``set …``, ``autoscale``, ``expose``, ``label`` and ``scale`` mean here; else None."""
+    """Translate kubectl's ``set …``, ``autoscale``, ``expose``, ``label`` or ``scale`` to a Hivemind command.
+
+    Returns None if there is no translation.
+    """
     length = 2 if words[0] == "set" else 1
     flags, names = _split_flags(words[length:])
     names = drop_kind(names)
@@ -120,7 +127,7 @@ def translate_kubectl(words: Sequence[str]) -> Meaning | None:
 
 
 def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
-    """Return the flags with their values, and the other words."""
+    """Split arguments into a mapping of flags to values, and a list of positional arguments."""
     flags, names, left = dict[str, str](), list[str](), list(words)
     while left:
         word = left.pop(0)
@@ -135,7 +142,7 @@ def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
 
 
 def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix: str = "") -> list[str]:
-    """Translate assignments to flags. ``A=1`` sets A, and ``A-`` removes it."""
+    """Translate kubectl assignments to flags: ``A=1`` uses the flag `sets`, and ``A-`` uses the flag `removes`."""
     return [
         part for word in words for part in ((sets, word) if "=" in word else (removes, prefix + word.removesuffix("-")))
     ]

@@ -1,4 +1,4 @@
-"""The flags of ``docker service create`` and ``docker service update``, and what they are here. Pure."""
+"""Translate ``docker service create`` and ``docker service update`` to Hivemind commands. Does no I/O."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ _SWITCHES = (
     "--detach", "--force", "--init", "--no-healthcheck", "--no-resolve-image", "--quiet", "--read-only", "--rollback",
     "--tty", "--with-registry-auth", "-d", "-q", "-t",
 )  # fmt: skip
-"""All other flags have a value."""
+"""The Swarm flags that take no value. All other flags take one."""
 _NEEDLESS = ("--force", "--quiet", "--with-registry-auth", "-q")
-"""What happens anyway, where something else changes, too."""
+"""Flags that are dropped, because Hivemind does the same anyway if the command changes anything else."""
 _CONSTRAINTS = ("--constraint", "--constraint-add")
 _CONSTRAINT = re.compile(r"node\.(?:labels\.)?(?P<label>[\w./-]+?)\s*(?P<operator>==|!=)\s*(?P<value>.+)")
 _NAMES = {"hostname": "node.id", "id": "node.id", "platform.arch": "node.arch"}
@@ -44,13 +44,15 @@ _OWN = {*_RENAMED, *_CONSTRAINTS, "--args", "--force", "--label-rm", "--mode", "
 
 
 def translate_swarm(words: Sequence[str]) -> Meaning | None:
-    """Return what ``service create`` and ``service update`` mean here, if they have flags that only Swarm has; else
-    None."""
+    """Translate ``service create`` or ``service update`` to a Hivemind command.
+
+    Returns None for other commands, and if no Swarm-specific flag is used.
+    """
     if tuple(words[:2]) not in (("service", "create"), ("service", "update")):
         return None
     creates, left = words[1] == "create", list(words[2:])
     flags, args, affinity, is_swarms = list[str](), list[str](), list[str](), False
-    # The image of `create` ends the flags; the service of `update` may stand anywhere.
+    # For `create`, the flags end at the image. For `update`, the service name may appear anywhere.
     while left and left[0] != "--" and (left[0].startswith("-") or not creates):
         word = left.pop(0)
         flag, equals, value = word.partition("=")
@@ -88,7 +90,10 @@ def translate_swarm(words: Sequence[str]) -> Meaning | None:
 
 
 def _translate_affinity(constraint: str) -> list[str]:
-    """Translate ``node.labels.disk==ssd`` to ``disk=ssd``. All nodes have the same role."""
+    """Translate a Swarm constraint to node affinity: ``node.labels.disk==ssd`` becomes ``disk=ssd``.
+
+    Role constraints are dropped, because all Hivemind nodes have the same role.
+    """
     match = _CONSTRAINT.fullmatch(constraint.strip())
     if match is None:
         return [constraint]

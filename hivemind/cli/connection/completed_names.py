@@ -1,4 +1,4 @@
-"""The names of apps, nodes and other resources as arguments of commands, which shells complete."""
+"""Shell completion for the names of apps, nodes and other resources in CLI arguments."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ _NOUN_OF = {
     **dict.fromkeys(("inspect", "stats", "top", "set", "unset"), "app"),
     "rollback": "stack",
 }
-"""Commands without a noun → the noun whose names they complete."""
+"""Maps each top-level command, such as `logs`, to the resource type whose names it completes."""
 _WITH_KIND = ("app", "container", "job", "deployment", "service")
-"""Nouns whose names may follow a kind of kubectl, as in ``deploy/web``.
+"""The resource types whose names may have a kubectl kind prefix, as in ``deploy/web``.
 
-So may those of commands without a noun, except `rm`: ``rm service/web`` must not delete the app.
+Top-level commands accept the prefix too, except `rm`: ``rm service/web`` must not delete the app.
 """
 _SHARED = ("server", "token", "namespace")
 _PATIENCE_S = 3.0
 
 
 class _Name(click.types.StringParamType):
-    """A name that `ls`, called with `flags`, prints."""
+    """A click parameter type for resource names, which gets its completions by running `ls` with `flags`."""
 
     def __init__(self, ls: Callable[[], click.Command], flags: Sequence[str], *, with_kind: bool) -> None:
         self._ls = ls
@@ -51,7 +51,7 @@ class _Name(click.types.StringParamType):
 
         given = {**ctx.find_root().params, **{name: value for name, value in ctx.params.items() if value}}
         options = [f"--{name}={given[name]}" for name in _SHARED if given.get(name)]
-        # A shell that waits for a lost server cannot be used.
+        # Exit after a timeout, so that an unreachable server cannot freeze the user's shell.
         limit = threading.Timer(_PATIENCE_S, os._exit, [0])
         limit.start()
         output = io.StringIO()
@@ -59,7 +59,8 @@ class _Name(click.types.StringParamType):
             with redirect_stdout(output), redirect_stderr(io.StringIO()):
                 self._ls().main(["--bare", *self._flags, *options], prog_name="hivemind-names", standalone_mode=False)
         except Exception:
-            # For example, because the token has expired. An error would be printed into the command on the screen.
+            # For example, the token has expired. Stay silent: an error message would garble the command line being
+            # typed.
             return []
         finally:
             limit.cancel()
@@ -67,7 +68,7 @@ class _Name(click.types.StringParamType):
 
 
 def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
-    """Return the `shell_complete` of an option whose value is the name of a `noun`."""
+    """Return a `shell_complete` callback for an option that names a resource of the type `noun`."""
 
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         root = context.find_root().command
@@ -80,7 +81,10 @@ def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str],
 
 
 def complete_names(root: click.Group, name: str, command: click.Command) -> None:
-    """Make the first argument of the command `name` of `root` complete to the names that `ls` of its noun prints."""
+    """Add shell completion of resource names to the first argument of `command` or of its subcommands.
+
+    `name` is the command's name in `root`. The candidates come from the `ls` command of the matching resource type.
+    """
 
     def visit(group: click.Group, *, with_kind: bool) -> None:
         commands = group.commands

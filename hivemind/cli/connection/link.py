@@ -1,7 +1,8 @@
-"""Decides how a command reaches its cluster: by TLS with a pinned CA wherever that can be had.
+"""Choose how a CLI command connects to its cluster, preferring TLS with a pinned CA.
 
-`login` pins the CA, as ssh does with the key of a host. All other commands use that pin, and never go on without it.
-Without a pin, an ``http://`` URL of another machine is used with TLS if the node speaks it, else with a warning.
+The result is a `Link`: the server URLs and the CA to trust. `login` pins the cluster's CA on first use, as ssh does
+with a host key. All other commands use that pin and never fall back to an unpinned connection. Without a pin, a remote
+``http://`` URL is upgraded to TLS if the node supports it, and is otherwise used with a warning.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ _COMPARE = "`hivemind admin ca --fingerprint` on a node prints the right one"
 
 
 class Link(Struct, frozen=True):
-    """How a command reaches its cluster.
+    """The server URLs and the trusted CA with which a command connects to its cluster.
 
     Attributes:
-        servers: URLs of nodes; all with ``https://`` if there is a `ca`.
-        ca: the cluster's CA certificate (PEM). None: plain HTTP, or TLS by the authorities of the system.
+        servers: the URLs of nodes. All use ``https://`` if `ca` is set.
+        ca: the cluster's CA certificate (PEM). None means plain HTTP, or TLS verified by the system's trust store.
     """
 
     servers: Sequence[str]
@@ -36,26 +37,27 @@ class Link(Struct, frozen=True):
 
     @property
     def newest_ca(self) -> str | None:
-        """`ca`, or the CA that has replaced it, as the connections so far have shown."""
+        """The current CA: `ca`, or its successor if a connection has revealed a CA rotation."""
         from hivemind.client.pinning import find_newest
 
         return self.ca and find_newest(self.ca)
 
 
 def find_link(servers: Sequence[str], token: str | None) -> Link:
-    """Return the link of a command that sends `token`, or other credentials if that is None.
+    """Choose the `Link` for a command. `token` is its API token, or None if it uses other credentials.
 
     Raises:
-        ServerUnreachable: the servers had to be asked for their CA, and none answered.
-        UntrustedServer: their CA is not that of HIVEMIND_CA_FINGERPRINT.
-        click.UsageError: that variable or the file of contexts is malformed.
+        ServerUnreachable: the CA had to be fetched from the servers, and none responded.
+        UntrustedServer: the servers' CA does not match HIVEMIND_CA_FINGERPRINT.
+        click.UsageError: that variable or the contexts file is malformed.
     """
     saved = _load_contexts()
     if expected := os.environ.get(FINGERPRINT_VARIABLE):
         return _link_by_fingerprint(servers, expected, saved)
     owner = next((each for each in saved if token is not None and each.token == token), None)
     if owner is not None and owner.ca is not None:
-        # The token is that cluster's, whichever node gets it. Only a public domain of the cluster has another CA.
+        # The token belongs to this cluster, so require its CA from any node. Only a public domain of the cluster
+        # presents a different CA.
         if _shares_a_node(owner, servers) or _list_plain(servers) or _find_server(servers)[1] is not None:
             return _make_pinned_link(servers, owner.ca)
         return Link(servers)
@@ -70,17 +72,17 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
         _warn_of_plain(servers)
         return Link(servers)
     if owner is not None and _shares_a_node(owner, servers):
-        # A login of a version that did not pin.
+        # The context was saved by an older version, which did not pin the CA.
         contexts.pin(owner, ca)
         _say_pinned(server, ca)
-    # The servers before this one have not answered.
+    # Put this server first, because the servers listed before it did not respond.
     return _make_pinned_link([server, *(other for other in servers if other != server)], ca)
 
 
 def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
-    """Return the link of a login, whose CA is to be saved. `expected` is the fingerprint that the user gave.
+    """Choose the `Link` for `login`, which then saves its CA. `expected` is the user's CA fingerprint, if any.
 
-    Raises as `find_link`, also if the CA has changed or the user does not accept it.
+    Raises the same errors as `find_link`. It also fails if the CA has changed or the user rejects it.
     """
     saved = _load_contexts()
     if expected:
@@ -88,7 +90,7 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
     server, ca = _find_server(servers)
     if ca is not None and ca in _list_pins(saved, servers):
         return _make_pinned_link(servers, ca)
-    # A machine's own clusters come and go at the same address, and no network lies between.
+    # Ignore pins for loopback: local clusters are often recreated at the same address, and no network is involved.
     known = [] if ca is not None and are_local(servers) else _list_pins(saved, servers)
     if known and ca is not None and _find_successor(server, known[0]) == ca:
         return _make_pinned_link(servers, ca)
@@ -101,7 +103,7 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
         return Link(servers)
     if not any(each.ca == ca for each in saved):
         if _list_plain([server]):
-            # Scripts with http:// must go on, and lose nothing by TLS.
+            # Pin without asking: scripts that use http:// must keep working, and TLS does them no harm.
             _say_pinned(server, ca)
         elif _is_vouched_for(server):
             return Link(servers)
@@ -111,13 +113,13 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
 
 
 def find_pinned_link(servers: Sequence[str]) -> Link | None:
-    """Return the link by the CA that is pinned for `servers`, without asking them; None if there is no pin."""
+    """Return a `Link` with the CA pinned for `servers`, or None if there is no pin. Makes no request."""
     pins = _list_pins(_load_contexts(), servers)
     return _make_pinned_link(servers, pins[0]) if pins else None
 
 
 def list_saved_nodes(ca: str) -> Sequence[str]:
-    """Return the URLs of the nodes that the cluster with this CA named at a login. All have TLS."""
+    """Return the HTTPS URLs of the nodes that were saved at login for the cluster with this CA."""
     from hivemind.client.trust import urls_for
 
     return urls_for(next((each.nodes for each in _load_contexts() if each.ca == ca and each.nodes), ()), ca)
@@ -128,7 +130,7 @@ def _load_contexts() -> list[Context]:
     try:
         saved = contexts.load()
     except (PermissionError, NotADirectoryError):
-        # A service account may have no home of its own.
+        # A service account may have no home directory.
         return []
     return [each for name, each in sorted(saved.contexts.items(), key=lambda item: item[0] != saved.current)]
 
@@ -142,7 +144,7 @@ def _shares_a_node(context: Context, servers: Sequence[str]) -> bool:
 
 
 def _get_place(server: str) -> str:
-    """Return host and port, which are the same with and without TLS."""
+    """Return a URL's ``host:port``, which identifies a server with or without TLS."""
     url = urlsplit(server.strip())
     place = url.netloc.rpartition("@")[2].lower()
     has_port = place.rpartition(":")[2].isdecimal()
@@ -154,7 +156,7 @@ def _list_plain(servers: Sequence[str]) -> list[str]:
 
 
 def are_local(servers: Sequence[str]) -> bool:
-    """Return whether all are ``http://`` URLs on loopback."""
+    """Return whether all `servers` are ``http://`` URLs of loopback addresses."""
     return len(_list_plain(servers)) == len(servers) and all(map(_is_loopback, servers))
 
 
@@ -165,7 +167,7 @@ def _is_loopback(server: str) -> bool:
     try:
         if ":" not in host:
             return inet_pton(AF_INET, host)[0] == 127
-        # Imported here, because it takes longer than a request.
+        # Imported lazily, because the import takes longer than a request.
         from ipaddress import ip_address
 
         return ip_address(host).is_loopback
@@ -182,7 +184,10 @@ def _make_pinned_link(servers: Sequence[str], ca: str) -> Link:
 
 
 def _follow_rotation(pinned: str, successor: str) -> None:
-    """Save the new CA in place of the pinned one, whose certificates are refused from now on."""
+    """Report a CA rotation, and replace the pinned CA with its successor in the saved contexts.
+
+    Certificates signed by the old CA are rejected from then on.
+    """
     news = f"The cluster has a new CA, whose fingerprint is {_compute_fingerprint(successor)}"
     if os.environ.get(FINGERPRINT_VARIABLE) == _compute_fingerprint(pinned):
         print_remark(f"warning: {news}; put that into {FINGERPRINT_VARIABLE}, or the earlier CA stays trusted")
@@ -214,7 +219,7 @@ def _link_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[
 
 
 def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
-    """Return the first server that answers, and the CA that it presents. Raises ServerUnreachable."""
+    """Return the first server that responds, and the CA that it presents. Raises ServerUnreachable."""
     from hivemind.client.pinning import offered_ca
 
     for server in servers[:-1]:
@@ -226,7 +231,7 @@ def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
 
 
 def _find_successor(server: str, pinned: str) -> str | None:
-    """Return the CA that has replaced the pinned one, as `server` proves by that; None if it proves nothing."""
+    """Return the successor of the pinned CA, or None if `server` cannot prove a rotation from the pinned CA."""
     from hivemind.client.pinning import accepts, find_newest, on_rotation, pinned_context, secured
 
     on_rotation(_follow_rotation)
@@ -234,7 +239,7 @@ def _find_successor(server: str, pinned: str) -> str | None:
 
 
 def _is_vouched_for(server: str) -> bool:
-    """Return whether the system's authorities, or those of SSL_CERT_FILE, accept the server's certificate."""
+    """Return whether the server's certificate is valid under the system's trust store or SSL_CERT_FILE."""
     from hivemind.client.pinning import accepts
     from hivemind.client.trust import authorities
 
@@ -242,7 +247,10 @@ def _is_vouched_for(server: str) -> bool:
 
 
 def _ask(server: str, ca: str) -> None:
-    """Raise ServerUnreachable or click.Abort unless a person accepts the CA."""
+    """Ask the user to confirm the fingerprint of an unknown CA.
+
+    Raises ServerUnreachable if there is no terminal, and click.Abort if the user declines.
+    """
     found = f"{server} belongs to a cluster that is not known yet. The fingerprint of its CA is"
     if not sys.stdin.isatty():
         raise ServerUnreachable(

@@ -1,4 +1,4 @@
-"""Finds apps by their labels."""
+"""Find apps by label selector, for the CLI's ``--selector`` flag."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
-    """Return the apps with these labels, or for ``app=web`` also the one of this name. Raises click.UsageError."""
+    """Return the names of the apps that match a label selector. ``app=web`` also matches the app named web.
+
+    Raises click.UsageError if the selector is malformed or matches no app.
+    """
     from hivemind.cli.inputs.label_selector import selects
 
     def is_one(row: dict[str, Any]) -> bool:

@@ -1,7 +1,7 @@
-"""Chooses another node of the cluster when the node of the login is off.
+"""Fail over to another node of the cluster when the node that the user logged in to is down.
 
-This is the choice before the first request; `hivemind.client.continuity` covers later failures. Only
-clusters with a pinned CA have other nodes here, and each must prove its membership before it gets credentials.
+This module chooses the node before a command's first request; `hivemind.client.continuity` handles later failures.
+Failover requires a pinned CA. A node receives credentials only after it has presented a certificate from that CA.
 """
 
 from __future__ import annotations
@@ -16,16 +16,20 @@ from hivemind.client.http_connection import Unconnected, connect_to, has_proxy
 from hivemind.terminal.remarks import print_remark
 
 _HEAD_START_S = 1.0
-"""How long only the node of the login is tried. A machine without power refuses nothing, so it has to time out."""
+"""How long to try the login node before trying the others.
+
+A timeout is needed because a powered-off machine does not refuse connections.
+"""
 
 
 def choose_node(link: Link) -> tuple[Link, socket.socket | None]:
-    """Return `link`, or if its first server accepts no connection, a link to a node that does.
+    """Return a link to a reachable node, and an open socket if the check left one.
 
-    The socket, which the caller must close, is the connection to the first server of `link`, if one was made.
+    The link is `link` itself if its first server accepts a connection. The socket is that connection, and the caller
+    must close it.
 
     Raises:
-        ServerUnreachable: no node answers.
+        ServerUnreachable: no node responds.
     """
     others = [] if link.ca is None else [url for url in list_saved_nodes(link.ca) if url not in link.servers]
     first = urlsplit(link.servers[0])
@@ -44,7 +48,7 @@ def choose_node(link: Link) -> tuple[Link, socket.socket | None]:
 
 
 def _find_member(servers: Sequence[str], ca: str) -> str | None:
-    """Try all servers at once, and return the first one with a certificate of `ca`; None if there is none."""
+    """Try all servers in parallel, and return the first to present a certificate signed by `ca`, or None."""
     from queue import SimpleQueue
     from threading import Thread
 
@@ -62,6 +66,6 @@ def _find_member(servers: Sequence[str], ca: str) -> str | None:
             results.put(server if is_member else None)
 
     for server in servers:
-        # The command must not wait at its end for machines that are off.
+        # Use daemon threads, so that the command can exit without waiting for unreachable machines.
         Thread(target=verify, args=(server,), daemon=True).start()
     return next(filter(None, (results.get() for _ in servers)), None)

@@ -1,8 +1,8 @@
-"""Keeps commands that delete or stop something from what is in another namespace.
+"""Stop CLI commands from accidentally deleting or stopping a resource in another namespace.
 
-Without a namespace, the API finds the only row with a name, wherever it is: in the first version, names were unique in
-the whole cluster. That suits commands that read, and scripts of that version, but `rm db` must not delete the `db` of
-another project.
+If a request has no namespace, the API accepts a name that is unique in the cluster, in whichever namespace it is. The
+reason is that Hivemind's first version had cluster-wide names. This suits read-only commands and old scripts, but `rm
+db` must not delete another project's `db`.
 """
 
 from __future__ import annotations
@@ -33,22 +33,27 @@ _FIRST_VERSION = {
     ("volume", "rollback"),
 }
 _ASKING = {("certificate", "rm"), ("volume", "backup-schedule", "restore")}
-"""Later commands that were released without this check, so that scripts rely on it as on those of the first version."""
+"""Newer commands that ask for confirmation instead of failing, like those in `_FIRST_VERSION`.
+
+They were released without the namespace check, so scripts may rely on them finding resources in other namespaces.
+"""
 
 
 async def change_own(
     client: AsyncRequests, path: str, change: Callable[[], Coroutine[Any, Any, T]], *, typed: str = ""
 ) -> T:
-    """Call `change`, which changes the row at `path`, for the namespace that the user chose, or else for `default`.
+    """Run `change` on the resource at `path`, restricted to the chosen namespace, or else to `default`.
 
-    If the row is elsewhere, commands of the first version ask on a terminal, and say so in scripts. Others are refused.
+    If the user chose no namespace and the resource is outside `default`, commands from Hivemind's first version ask for
+    confirmation on a terminal, and print a note in scripts. Newer commands fail.
 
     Args:
-        typed: what the user typed for the row; by default its name.
+        typed: the resource as the user typed it. Defaults to its name.
 
     Raises:
-        ApiError: also with the command that changes the row, for a row in another namespace.
-        click.Abort: the user said no.
+        ApiError: the request failed, or the resource is in another namespace. In that case the message suggests the
+            right command.
+        click.Abort: the user declined.
     """
     from hivemind.client import ApiError
 
@@ -58,7 +63,7 @@ async def change_own(
         return await _change_within(client, DEFAULT, change)
     except ApiError as error:
         if error.status == 400 and "unknown parameter 'namespace'" in error.message:
-            return await change()  # a server of the first version
+            return await change()  # a first-version server, which has no namespaces
         if error.status != 404:
             raise
         missing = error
@@ -69,7 +74,7 @@ async def change_own(
             raise
         raise (await _explain_container_name(client, path) or missing) from None
     if namespace == DEFAULT:
-        raise missing  # of something else
+        raise missing  # the 404 was about a different resource
     if await _sees_only(client, namespace):
         return await change()
     name = path.rpartition("/")[2]
@@ -83,9 +88,11 @@ async def change_own(
 
 
 async def confirm_replacing(client: AsyncRequests, name: str, namespace: str) -> None:
-    """Ask before a file replaces the app `name` of `namespace`, unless the user chose that namespace or has no other.
+    """Ask for confirmation before a spec file replaces an app outside the `default` namespace.
 
-    A file without a namespace may be meant as a new app in `default`. Scripts get a note. Raises click.Abort.
+    A file without a namespace may have been meant to create a new app in `default`. Nothing is asked if the user chose
+    a namespace or can see only this one. Without a terminal, a note is printed instead. Raises click.Abort if the user
+    declines.
     """
     if (
         client.namespace is None
@@ -108,7 +115,7 @@ def _confirm(fact: str) -> None:
 
 
 def _list_command_names(context: click.Context) -> tuple[str | None, ...]:
-    """Return the names of the command and its groups, without that of the program."""
+    """Return the names of the command's groups and of the command itself, without the program name."""
     return () if context.parent is None else (*_list_command_names(context.parent), context.command.name)
 
 
@@ -121,7 +128,7 @@ async def _change_within(client: AsyncRequests, namespace: str, change: Callable
 
 
 async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError | None:
-    """Return the error for a path such as ``/apps/web-1``, which has a container in the place of its app."""
+    """Return a helpful error if an app path such as ``/apps/web-1`` actually names a container, else None."""
     from hivemind.client import ApiError
 
     kind, _, name = path.strip("/").partition("/")
@@ -136,5 +143,5 @@ async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError 
 
 
 async def _sees_only(client: AsyncRequests, namespace: str) -> bool:
-    """Return whether `namespace` is the only one that the user may see, and so the usual one for them."""
+    """Return whether `namespace` is the only namespace that the user can see, and thus their effective default."""
     return [row["name"] for row in (await client.get("/namespaces"))["namespaces"]] == [namespace]

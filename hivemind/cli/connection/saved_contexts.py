@@ -1,6 +1,7 @@
-"""The clusters that `login` has saved, in ~/.hivemind/contexts.json: servers, tokens and pinned CAs.
+"""Load and save CLI contexts: the server, token and pinned CA of each cluster that the user logged in to.
 
-The token of the current one is also in ~/.hivemind/token, where other clients read it.
+They are stored in ~/.hivemind/contexts.json. The current context's token is also written to ~/.hivemind/token, for
+other clients.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ _API_PORT = 4483
 
 
 class Context(Struct, frozen=True):
-    """A cluster.
+    """The saved connection settings for one cluster.
 
     Attributes:
-        server: as in `Session`, and as the user typed it.
-        token: None after a logout.
-        ca: the pinned CA certificate (PEM). With one, all requests use TLS, whatever the scheme of `server` is.
-        nodes: the URLs of nodes that take over if `server` is off, as of the login.
+        server: comma-separated node URLs, as the user typed them.
+        token: the API token, or None after a logout.
+        ca: the pinned CA certificate (PEM). If set, all requests use TLS, regardless of the scheme in `server`.
+        nodes: the URLs of nodes to fail over to if `server` is down, as recorded at login.
     """
 
     server: str
@@ -34,7 +35,7 @@ class Context(Struct, frozen=True):
 
 
 class Contexts(Struct, frozen=True):
-    """The contexts by name. `current` is None after the current one was removed."""
+    """All saved contexts, by name. `current` is None if the current context was removed."""
 
     current: str | None = None
     contexts: dict[str, Context] = {}
@@ -71,14 +72,14 @@ def load() -> Contexts:
 
 
 def log_in(name: str | None, server: str, token: str, ca: str | None, nodes: Sequence[str] = ()) -> None:
-    """Save a context, by default under the name of the server's host, and make it the current one."""
+    """Save a context and make it current. Its name defaults to the server's host name."""
     name = name or _get_host(server)
     saved = load()
     _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca, tuple(nodes))}))
 
 
 def pin(context: Context, ca: str) -> None:
-    """Save `ca` (PEM) as the pin of a context."""
+    """Pin the CA certificate `ca` (PEM) in a saved context."""
     saved = load()
     pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
     _write(_get_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
@@ -94,7 +95,7 @@ def log_out() -> None:
 
 
 def use(name: str) -> None:
-    """Make `name` the current context. Raises click.UsageError if there is none."""
+    """Make `name` the current context. Raises click.UsageError if there is no such context."""
     saved = load()
     find(saved, name)
     _save(replace(saved, current=name))
@@ -124,7 +125,7 @@ def _get_host(server: str) -> str:
 
 
 def _save(contexts: Contexts) -> None:
-    """Write both files."""
+    """Write the contexts file, and update or delete the token file to match the current context."""
     context = None if contexts.current is None else contexts.contexts.get(contexts.current)
     _write(_get_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
     if context is None or context.token is None:

@@ -1,4 +1,4 @@
-"""The options that all commands share: server, credentials, namespace and output format."""
+"""The options that all CLI commands share: server, credentials, namespace and output format."""
 
 from __future__ import annotations
 
@@ -36,21 +36,22 @@ DEFAULT_SERVER = f"http://127.0.0.1:{API_PORT}"
 _HOST = re.compile(r"([\w.-]+|\[[\da-fA-F:.]+\])(?::(\d+))?")
 T = TypeVar("T")
 TYPED = "hivemind.typed"
-"""The key in click's `meta` of the words that the user typed."""
+"""The key under which click's `meta` stores the command line as the user typed it."""
 
 
 class Session(Struct, frozen=True):
-    """The options that all commands share.
+    """The shared options of a CLI command, with methods that connect to the cluster.
 
     Attributes:
-        server: URLs of nodes, separated by commas.
-        server_is_given: whether `server` comes from --server or HIVEMIND_SERVER, and not from the last login.
-        output: `table`, `json`, `yaml`, or one of `TEMPLATES` with its fields.
-        namespace: the namespace of new resources, and of names without a namespace.
-        namespace_by_flag: whether `namespace` comes from --namespace, and not from HIVEMIND_NAMESPACE.
-        given_link: replaces the link that follows from the saved contexts.
-        fails_over: whether another node may answer if `server` is off. Commands about that very node unset it.
-        contacts: shared by all copies of a session, so that a command stays with the node that last responded.
+        server: comma-separated node URLs.
+        server_is_given: whether `server` comes from --server or HIVEMIND_SERVER rather than from the last login.
+        output: `table`, `json`, `yaml`, or a prefix from `TEMPLATES` followed by its template.
+        namespace: the namespace for new resources and unqualified names.
+        namespace_by_flag: whether `namespace` comes from --namespace rather than from HIVEMIND_NAMESPACE.
+        given_link: if set, overrides the URLs and CA that the saved contexts would give.
+        fails_over: whether to use another node if `server` is down. Commands about that specific node turn it off.
+        contacts: a cache of the chosen connection settings. All copies of a session share it, so that a command keeps
+            using the node that last responded.
     """
 
     server: str
@@ -65,7 +66,11 @@ class Session(Struct, frozen=True):
 
     @property
     def credentials(self) -> Credentials | None:
-        """The given token, else username and password from the environment, else the token that `login` saved."""
+        """The credentials to send, or None.
+
+        In order of precedence: the given token, a username and password from the environment, the token saved by
+        `login`.
+        """
         if self.token:
             return Token(self.token)
         username, password = os.environ.get("HIVEMIND_USERNAME"), os.environ.get("HIVEMIND_PASSWORD")
@@ -75,10 +80,10 @@ class Session(Struct, frozen=True):
         return None if saved is None else Token(saved)
 
     def add_namespace(self, name: str) -> str:
-        """Return `name` with the chosen namespace, unless it has its own.
+        """Prefix `name` with the chosen namespace, unless it already has a namespace.
 
-        A request has only one namespace, which is that of the name in its path. A second name that may be in another
-        namespace needs this.
+        A request has only one namespace, which applies to the name in its path. Use this method for a second name that
+        may be in a different namespace.
         """
         return name if self.namespace is None or "/" in name else f"{self.namespace}/{name}"
 
@@ -88,7 +93,7 @@ class Session(Struct, frozen=True):
 
     @property
     def link(self) -> Link:
-        """The URLs and the CA for all connections to the cluster. Raises as `find_link`."""
+        """The URLs and the CA for all connections to the cluster. Raises the same errors as `find_link`."""
         return self._get_contact()[0]
 
     def _get_contact(self) -> tuple[Link, Continuity]:
@@ -98,7 +103,7 @@ class Session(Struct, frozen=True):
         return link, continuity
 
     def _connect(self) -> tuple[Link, Continuity, socket | None]:
-        """As `_choose_link`, but only once in a command: during an outage, the choice would fail."""
+        """Call `_choose_link` once per command and cache the result, because a second call could fail in an outage."""
         given = self.given_link
         key = (self.server, self.token, self.fails_over, given and (given.ca, *given.servers))
         if key in self.contacts:
@@ -110,7 +115,7 @@ class Session(Struct, frozen=True):
         return link, continuity, connection
 
     def _choose_link(self) -> tuple[Link, socket | None]:
-        """Return the link, and the connection to its first server if one was needed for the choice."""
+        """Return the link, and the connection to its first server if choosing the link opened one."""
         if self.given_link is not None:
             return self.given_link, None
         credentials = self.credentials
@@ -122,7 +127,7 @@ class Session(Struct, frozen=True):
         return choose_node(link)
 
     def make_client(self, *, anonymous: bool = False) -> Client:
-        # Imported here, like trio below, so that `--help` does not wait for them.
+        # Imported lazily, like trio below, to keep `--help` fast.
         from hivemind.client import Client
 
         credentials = None if anonymous else self.credentials
@@ -135,11 +140,11 @@ class Session(Struct, frozen=True):
         return replace(self, namespace=namespace)
 
     def qualify(self, name: str) -> str:
-        """Return `name` as an argument of a suggested command, with the namespace that this command was given."""
+        """Format `name` for use in a suggested command, adding ``-n`` if this command was given a namespace."""
         return name if self.namespace is None or "/" in name else f"{name} -n {self.namespace}"
 
     def narrow_to(self, spec: Mapping[str, Any]) -> Session:
-        """Return the session for requests about the resource that `spec` describes.
+        """Return a session for the namespace of the resource that `spec` describes.
 
         The namespace in `spec` takes precedence over HIVEMIND_NAMESPACE. Raises click.UsageError if it contradicts
         --namespace.
@@ -152,13 +157,14 @@ class Session(Struct, frozen=True):
         return replace(self, namespace=str(own))
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]], *, anonymous: bool = False) -> T:
-        """Call `work` with a client for requests, and return its result. `work` must wait for nothing else.
+        """Call `work` with a lightweight API client, and return its result.
 
-        It mostly runs without an event loop and httpx, whose import takes longer than the requests.
+        `work` must await nothing but that client's requests. It usually runs without an event loop or httpx, which take
+        longer to import than the requests take.
         """
         from hivemind.client.plain import PlainClient, finished, is_plain
 
-        # The first request uses the connection that has shown its node to be up, so the check costs no time.
+        # The first request reuses the connection from the reachability check, so the check adds no latency.
         link, continuity, connection = self._connect()
         if not is_plain(link.servers, link.ca):
             if connection is not None:
@@ -176,7 +182,7 @@ class Session(Struct, frozen=True):
         return [row["name"] for row in self.ask(lambda client: client.get("/namespaces"))["namespaces"]]
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
-        """Call `work` with a client under trio, and return its result."""
+        """Run `work` under trio with a full API client, and return its result."""
         from hivemind.interruptible import run_interruptible
 
         async def with_client() -> T:
@@ -187,7 +193,7 @@ class Session(Struct, frozen=True):
 
 
 def _find_default_server() -> str:
-    """Return the server of the last login, or of `context use`."""
+    """Return the server of the current context, or the local default if there is none."""
     return load().server or DEFAULT_SERVER
 
 
@@ -195,7 +201,7 @@ def _check_server(context: click.Context, parameter: click.Parameter, value: str
     for server in (value or "").split(",") if value is not None else ():
         url = urlsplit(server.strip())
         if url.scheme not in ("http", "https") or not url.netloc:
-            # Not completed here: whether a password travels in the clear is for the user to say.
+            # Do not guess the scheme: the user must decide whether a password is sent unencrypted.
             host = _HOST.fullmatch(server.strip())
             example = DEFAULT_SERVER if host is None else f"http://{host[1]}:{host[2] or API_PORT}"
             raise click.BadParameter(f"expected a URL such as {example}, got {server.strip()!r}")
@@ -210,20 +216,21 @@ _OUTPUT_HELP = "Output format."
 
 
 TEMPLATES = ("jsonpath=", "custom-columns=", "go-template=")
-"""How output formats of kubectl begin that choose fields."""
+"""The prefixes of the kubectl output formats that select fields with a template."""
 _GO_TEMPLATE = re.compile(r"(?P<kind>(?:go-)?template(?P<file>-?file)?)=(?P<value>.+)", re.DOTALL)
 
 
 class Outputs(click.Choice[str]):
-    """Output formats. Knows those of kubectl: details are always ``wide``, and `TEMPLATES` stay as they are.
+    """The click type of ``--output``, which also accepts kubectl's formats.
 
-    A ``go-template-file`` becomes a ``go-template`` with its text.
+    ``wide`` means ``table`` where it is not a choice, because detail views are always wide. Formats that start with a
+    prefix from `TEMPLATES` pass through unchanged. A ``go-template-file`` is read and becomes a ``go-template``.
     """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         value = value.removeprefix("=")  # as in `-o=json`
         if (match := _GO_TEMPLATE.fullmatch(value)) is not None:
-            # Imported here, because the engine takes long.
+            # Imported lazily, because the template engine is slow to import.
             from hivemind.terminal.go_template import parse_template
 
             template = _read_template(Path(match["value"])) if match["file"] else match["value"]
@@ -286,7 +293,7 @@ def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
 def pass_session(
     command: Callable[..., Any], *, outputs: click.Choice[str] = OUTPUTS, with_context: bool = True
 ) -> Callable[..., Any]:
-    """Add the options of a Session, such as ``--server``, and pass one as the first argument.
+    """Add the `Session` options, such as ``--server``, to a command, and pass it a `Session` as first argument.
 
     Options after the command's name override those before it, and both override the environment.
     """
@@ -305,7 +312,7 @@ def pass_session(
         "--namespace", "-n", envvar="HIVEMIND_NAMESPACE", help=_NAMESPACE_HELP, shell_complete=_names_of_namespaces
     )
     @functools.wraps(command)
-    # Inside of the command, click adds its usage line to the error.
+    # Translate errors inside the command, so that click adds the command's usage line.
     @translate_deploy_errors()
     def with_session(server: str, token: str | None, output: str, namespace: str | None, **rest: Any) -> Any:
         context, outer = click.get_current_context(), click.get_current_context().find_root().obj or {}
@@ -333,7 +340,7 @@ def pass_session(
 
 
 details_options = functools.partial(pass_session, outputs=Outputs([*OUTPUTS.choices, "name"]))
-"""As `pass_session`, for commands that show single resources."""
+"""A variant of `pass_session` that also allows ``-o name``, for commands that show a single resource."""
 
 
 def _read_context(name: str) -> dict[str, str]:

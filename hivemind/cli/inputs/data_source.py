@@ -1,6 +1,7 @@
-"""Reads the values of secrets and the contents of config files.
+"""Read the values of secrets and the contents of config files for the CLI.
 
-They come from files, standard input or a prompt, never from arguments: shells remember those.
+They come from a file, standard input or a prompt. They are never passed as arguments, which end up in the shell
+history.
 """
 
 from __future__ import annotations
@@ -31,10 +32,10 @@ def read_file(file: Path) -> bytes:
 
 
 def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
-    """Return the value in `file`. Without one, it is asked for on a terminal, or else read from standard input.
+    """Read a secret from `file`. If `file` is None, prompt on a terminal, or else read standard input.
 
-    The newline at the end of a single line belongs to the file and not to the secret: it is removed, which a note on
-    standard error says. Text of several lines, such as a key, keeps its own.
+    Unless `keep_newline` is set, the trailing newline of a single-line value is removed, with a note on standard error.
+    Multi-line text, such as a key, keeps its trailing newline.
     """
     if file is None and sys.stdin.isatty():
         return str(click.prompt("Value", hide_input=True, confirmation_prompt=True, err=True)).encode()
@@ -47,6 +48,6 @@ def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
 
 
 def encode_field(name: str, data: bytes) -> dict[str, Any]:
-    """Return the fields of a request body that contain `data`."""
+    """Return the request body fields for `data`: the field `name`, and `encoding` if it is not plain text."""
     text, encoding = written(data)
     return {name: text} if encoding == "text" else {name: text, "encoding": encoding}

@@ -1,4 +1,7 @@
-"""kubectl's selectors of labels: ``tier=web,env!=test``, ``env in (test, prod)``, ``tier`` and ``!tier``. Pure."""
+"""Evaluate kubectl label selectors. Does no I/O.
+
+Examples: ``tier=web,env!=test``, ``env in (test, prod)``, ``tier`` and ``!tier``.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,12 @@ _TERM = re.compile(
 
 
 def selects(selector: str, label: Callable[[str], str | None]) -> bool:
-    """Return whether all terms hold. `label` returns the value of a label. Raises ValueError for malformed text."""
-    held = [_holds(term.strip(), label) for term in _COMMA.split(selector)]  # also the malformed ones
+    """Return whether an object's labels match every term of `selector`.
+
+    `label` looks up a label's value by its key. Raises ValueError if the selector is malformed.
+    """
+    # Evaluate every term, to catch malformed ones
+    held = [_holds(term.strip(), label) for term in _COMMA.split(selector)]
     return all(held)
 
 

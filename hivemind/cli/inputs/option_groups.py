@@ -1,4 +1,4 @@
-"""Groups of flags that several commands have."""
+"""Combine click options into groups that several commands can share."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ F = TypeVar("F")
 
 
 def combine_options(options: Sequence[Callable[[Any], Any]]) -> Callable[[F], F]:
-    """Return one decorator for all `options`. The help shows them in their order."""
+    """Return one decorator that applies all `options`. The help lists them in the given order."""
 
     def decorate(command: F) -> F:
         for option in reversed(options):

@@ -1,4 +1,7 @@
-"""Passwords on standard input, where neither the shell's history nor a list of processes shows them."""
+"""Read passwords and two-factor codes from a prompt or standard input.
+
+This keeps them out of the shell history and the process list.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,9 @@ code_option = click.option("--code", help="Two-factor code or recovery code. Pro
 
 
 def ask_code(text: str = "Authenticator code, or a recovery code") -> str:
-    """Ask for the code of a second factor. Without a terminal, it is a line of standard input.
+    """Prompt for a two-factor code. Without a terminal, read one line of standard input.
 
-    Raises click.UsageError if there is none.
+    Raises click.UsageError if the code is empty.
     """
     code = str(click.prompt(text, err=True)) if sys.stdin.isatty() else sys.stdin.readline().strip()
     if not code:
@@ -26,15 +29,16 @@ def ask_code(text: str = "Authenticator code, or a recovery code") -> str:
 
 
 def ask_password(text: str, *, twice: bool = False) -> str:
-    """Ask for a password.
+    """Prompt for a password, and for its confirmation if `twice` is set.
 
-    Without a terminal, it is a line of standard input, which `twice` may repeat. Raises click.UsageError.
+    Without a terminal, read one line of standard input; the confirmation is then an optional second line. Raises
+    click.UsageError if the password is empty or the two differ.
     """
     with warnings.catch_warnings():
         warnings.simplefilter("error", getpass.GetPassWarning)
         try:
             if sys.platform == "win32" and not sys.stdin.isatty():
-                raise getpass.GetPassWarning  # There, getpass would wait for keys even without a console.
+                raise getpass.GetPassWarning  # On Windows, getpass would wait for keys even without a console.
             return str(click.prompt(text, hide_input=True, confirmation_prompt=twice, err=True))
         except getpass.GetPassWarning:
             password = sys.stdin.readline().removeprefix("\ufeff").rstrip("\r\n")
@@ -46,7 +50,10 @@ def ask_password(text: str, *, twice: bool = False) -> str:
 
 
 def read_password() -> str:
-    """Read a password from standard input, without the newline at its end. Raises click.UsageError if there is none."""
+    """Read a password from standard input, without its trailing newline.
+
+    Raises click.UsageError if it is empty.
+    """
     data = sys.stdin.buffer.read()
     try:
         password = decode_secret(data, "--password-stdin").rstrip("\r\n")

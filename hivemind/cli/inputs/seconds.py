@@ -1,4 +1,4 @@
-"""Times to wait, as flags have them."""
+"""The click parameter type for timeouts and other durations."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _TIME = re.compile(r"(?:(\d+)h)?(?:(\d+)m)?(?:(\d+(?:\.\d+)?)s?)?")
 
 
 class Seconds(click.ParamType[float]):
-    """Seconds, or a time such as ``5m`` or ``1h30m``."""
+    """A duration, given in seconds or in a form such as ``5m`` or ``1h30m``, and converted to seconds."""
 
     name = "time"
 

@@ -1,4 +1,4 @@
-"""Flags that name a file with a secret."""
+"""CLI flags that take the path of a file containing a secret."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 def secret_file_option(
     flag: str, name: str, read: Callable[[Path], object], *, help: str, required: bool = False
 ) -> Callable[[F], F]:
-    """Return a flag that passes the result of `read`, a function of `hivemind.secret_files`, as `name`."""
+    """Return a click option that reads a secret file and passes the result as the parameter `name`.
+
+    `read` is one of the functions in `hivemind.secret_files`.
+    """
 
     def convert(context: click.Context, parameter: click.Parameter, path: Path | None) -> object:
         try:

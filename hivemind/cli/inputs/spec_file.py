@@ -1,4 +1,4 @@
-"""Reads request bodies from YAML and JSON files, in the encodings that editors write."""
+"""Read API request bodies from YAML and JSON files, in any common text encoding."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
 """The type of a command's `--file`."""
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]{1,17})?")
 _TEXT_FIELDS = ("env", "environment", "labels", "ports")
-"""Fields whose scalars stay text. YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true."""
+"""Fields whose scalars are kept as strings.
+
+Otherwise YAML would read `0755`, `1.10` and `22:22` as numbers, and `yes` as true.
+"""
 _WORD_FIELDS = ("encryption", "policy", "probe", "proxy_protocol", "tls")
-"""Fields that may be `off` or `no`, which YAML would read as false."""
+"""Fields that accept the word `off` or `no`, which YAML would otherwise read as false."""
 
 
 def read_body(file: Path) -> dict[str, Any]:
-    """Return the mapping in `file`; `-` is standard input. Raises click.UsageError if there is none."""
+    """Parse `file` as a YAML or JSON mapping; `-` is standard input. Raises click.UsageError if that fails."""
     try:
         data = read(file)
     except OSError as error:
@@ -39,9 +42,10 @@ def read_body(file: Path) -> dict[str, Any]:
 
 
 def unquote_numbers(body: dict[str, Any], kind: type) -> dict[str, Any]:
-    """Return `body` with numbers and booleans for texts such as ``"2"``, where the Struct `kind` takes no text.
+    """Convert quoted values such as ``"2"`` to numbers or booleans where the Struct `kind` accepts no string.
 
-    Templates quote all values, and compose accepts that. Other texts stay, so that the API names their field.
+    Templates quote every value, and Docker Compose accepts that. Strings that cannot be converted are left alone, so
+    that the API's error names their field.
     """
     from msgspec import inspect
 
@@ -68,7 +72,11 @@ def unquote_numbers(body: dict[str, Any], kind: type) -> dict[str, Any]:
 
 
 def decode_text(data: bytes, file: Path, *, fault: str) -> str:
-    """Return the text in `data`, without a byte-order mark. Raises click.UsageError, which says `fault` of the file."""
+    """Decode a file's bytes, dropping any byte-order mark.
+
+    Raises click.UsageError if that fails. Its message is the file name followed by `fault`, such as "is not a
+    template".
+    """
     try:
         return text_files.decode_file(data)
     except ValueError as error:
@@ -76,7 +84,10 @@ def decode_text(data: bytes, file: Path, *, fault: str) -> str:
 
 
 def _parse_json(text: str, file: Path) -> Any:
-    """Read JSON, or else YAML that starts with ``{``. YAML alone would refuse the tabs and surrogate pairs of JSON."""
+    """Parse JSON, falling back to YAML that starts with ``{``.
+
+    JSON is tried first, because the YAML parser rejects tabs and surrogate pairs that are valid JSON.
+    """
     try:
         return _convert_scalars(json.loads(text, object_pairs_hook=_make_object, parse_float=Decimal), as_text=False)
     except RecursionError:
@@ -89,9 +100,9 @@ def _parse_json(text: str, file: Path) -> Any:
 
 
 def _convert_scalars(value: Any, *, as_text: bool) -> Any:
-    """Return `value` with floats for decimals.
+    """Recursively convert the Decimals in parsed JSON to floats.
 
-    In `_TEXT_FIELDS`, all scalars become text, and numbers keep their spelling.
+    Inside `_TEXT_FIELDS`, all scalars become strings instead, and numbers keep their original spelling.
     """
     match value:
         case dict():
@@ -137,7 +148,7 @@ def _parse_yaml(text: str, file: Path) -> Any:
 
 
 def _check_node(node: yaml.Node, file: Path, *, as_text: bool, seen: set[tuple[int, bool]]) -> yaml.Node:
-    """Return `node` with the scalars in `_TEXT_FIELDS`, and all times, as text.
+    """Retag a YAML tree so that timestamps, and the scalars in `_TEXT_FIELDS`, load as strings.
 
     Raises click.UsageError for duplicate keys.
     """

@@ -1,4 +1,4 @@
-"""Prints the results that need more than a table.
+"""Format CLI output that needs more than a table.
 
 log_lines.py      interleaves the lines of several logs
 replication.py    formats the replication status of volumes

@@ -1,4 +1,4 @@
-"""The lines of several logs beside each other. Pure."""
+"""Interleave the lines of several logs for display. Does no I/O."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import re
 from collections.abc import Callable
 
 Write = Callable[[str, bytes], None]
-"""Takes the name of a stream, and whole lines."""
+"""An output callback. It receives the stream name (stdout or stderr) and complete lines."""
 _TIME = re.compile(rb"(?P<name>(?:\S+ \| )?)(?P<time>\d{4}-\d\d-\d\dT[\d:.]+Z) ")
 
 
 class NamedLines:
-    """Cuts the output of one log into lines, and begins each with `name` if there is one, as docker compose does."""
+    """Splits one log's output into lines, and prefixes each with `name`, if any, as docker compose does."""
 
     def __init__(self, name: str, write: Write) -> None:
         self._prefix = f"{name} | ".encode() if name else b""
@@ -24,14 +24,17 @@ class NamedLines:
             self._write(stream, b"".join(b"%b%b\n" % (self._prefix, line) for line in lines))
 
     def end(self) -> None:
-        """Write the last lines that lack a newline."""
+        """Flush any final line that has no trailing newline."""
         for stream, rest in self._rest.items():
             if rest:
                 self.feed(stream, b"\n")
 
 
 class LinesByTime:
-    """Lines of several logs, which all have their times. Those are removed without `timestamps`."""
+    """Collects timestamped lines from several logs, to merge them in time order.
+
+    The timestamps are stripped from the output unless `timestamps` is set.
+    """
 
     def __init__(self, *, timestamps: bool) -> None:
         self._timestamps = timestamps
@@ -40,12 +43,12 @@ class LinesByTime:
     def add(self, stream: str, data: bytes) -> None:
         time = b""
         for line in data.splitlines(keepends=True):
-            # Remarks of the API have no time: they stay where they are.
+            # Messages added by the API have no timestamp, so they stay after the preceding line.
             if (found := _TIME.match(line)) is not None:
                 time = found["time"]
                 line = line if self._timestamps else found["name"] + line[found.end() :]
             self._lines.append((time, stream, line))
 
     def sorted(self) -> list[tuple[str, bytes]]:
-        """Return pairs of stream and line, sorted by time. Lines of the same time keep their order."""
+        """Return (stream, line) pairs in time order. Lines with equal timestamps keep their order."""
         return [(stream, line) for _, stream, line in sorted(self._lines, key=lambda each: each[0])]

@@ -1,4 +1,7 @@
-"""The copies of volumes as people read them. Pure. Servers of earlier versions answer none of these fields."""
+"""Format the replication status of volumes for CLI output. Does no I/O.
+
+Older servers return none of the replication fields.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60))
 
 
 def format_lag(lag_s: float) -> str:
-    """Format seconds, as in ``1.4s`` or ``12m``."""
+    """Format a replication lag given in seconds, as in ``1.4s`` or ``12m``."""
     for unit, length_s in _UNITS_S:
         if lag_s >= 2 * length_s:
             return f"{lag_s // length_s:.0f}{unit}"
@@ -19,14 +22,14 @@ def format_lag(lag_s: float) -> str:
 
 
 def format_copy(copy: Mapping[str, Any]) -> str:
-    """Format the data on one node, as in ``node-2 (zone b): ready, 1.4s old``."""
+    """Format the status of a volume's copy on one node, as in ``node-2 (zone b): ready, 1.4s old``."""
     zone = f" (zone {copy['zone']})" if copy["zone"] else ""
     age = "" if copy["lag_s"] is None else f", {format_lag(copy['lag_s'])} old"
     return f"{copy['node_id']}{zone}: {copy['state']}{age}"
 
 
 def add_copy_cells(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a volume with the cells `ready` and `lag` of a table, which are None if it has no copies."""
+    """Add the table columns `ready` and `lag` to a volume. Both are None if the volume is not replicated."""
     replication = row.get("replication")
     if replication is None:
         return {**row, "ready": None, "lag": None}
@@ -40,7 +43,7 @@ def _format_lag_cell(copy: Mapping[str, Any]) -> str:
 
 
 def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    """Yield what a table of volumes does not show: moves, failovers, and why a volume needs a person for one."""
+    """Yield the notes to print below a volume table: moves, failovers, and why failover is not automatic."""
     for row in rows:
         if (replication := row.get("replication")) is None:
             continue
@@ -51,7 +54,7 @@ def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the details of a volume, with its copies in place of the fields that only programs need."""
+    """Return a volume's details for display, with a readable summary in place of the raw replication fields."""
     shown = {key: value for key, value in row.items() if key not in _OF_COPIES and _DEFAULTS.get(key, ...) != value}
     for key in ("recovery", "progress"):
         if detail := shown.pop(key, None):
@@ -85,7 +88,7 @@ def _format_known_lag(lag_s: float | None) -> str:
 
 
 def describe_failover(last: Mapping[str, Any]) -> str:
-    """Say what a finished failover has lost."""
+    """Describe how much data a completed failover lost."""
     loss = f"up to {format_lag(last['lag_s'])} of writes were lost"
     if last["most_lost_s"] > last["lag_s"]:
         loss += f", or up to {format_lag(last['most_lost_s'])} if node {last['former_node_id']} was only cut off"
@@ -99,14 +102,14 @@ def describe_failover(last: Mapping[str, Any]) -> str:
 
 
 def describe_durability(status: Mapping[str, Any]) -> str:
-    """Say whether the guarantee of durable responses holds."""
+    """Describe the status of durable responses, which acknowledge a write only once it is replicated."""
     others = ", ".join(status["unreplicated_volumes"])
     remark = status["reason"] or (others and f"except for volumes without a replica: {others}")
     return f"Durable responses: {status['state']}" + (remark and f" ({remark})")
 
 
 def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
-    """Return the move or the failover that is under way, and the move that has failed, by the name of a detail."""
+    """Describe a volume's current or failed move and its pending failover, keyed by their display labels."""
     changes = {}
     if move := replication["move"]:
         changes["moving"] = f"moves to {_name_goal(move)} since {move['since']} ({move['stage']})"

@@ -1,4 +1,4 @@
-"""The body of ``POST /deploy``, from a file and the flags of ``app deploy``."""
+"""Build the body of ``POST /deploy`` from a spec file and the flags of ``app deploy``."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def deploy_body(
     args: Sequence[str],
     **options: Any,
 ) -> dict[str, Any]:
-    """Return the content of `file`, or else `base`, overlaid by the flags.
+    """Return an app spec: the content of `file`, or else `base`, with the flags applied on top.
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
@@ -89,12 +89,12 @@ def deploy_body(
 
 
 def read_file_spec(file: Path, name: str) -> dict[str, Any]:
-    """Return the spec in `file`, by default called `name`. Raises click.UsageError."""
+    """Read the app spec in `file`, using `name` if the file has no name. Raises click.UsageError."""
     return {"name": name, **_read_app_file(file)}
 
 
 def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a valid `spec` without the fields that have their defaults; others are returned unchanged."""
+    """Return `spec` without the fields that equal their defaults. An invalid spec is returned unchanged."""
     import msgspec
 
     from consensus.model.app_spec import AppSpec
@@ -106,14 +106,14 @@ def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _read_app_file(file: Path) -> dict[str, Any]:
-    """Return the spec in `file` as the API takes it. Raises click.UsageError."""
+    """Read the app spec in `file` and convert it to the API's format. Raises click.UsageError."""
     from consensus.model.app_spec import AppSpec
 
     return unquote_numbers(expand_short_forms(_extract_spec(_read_spec(file))), AppSpec)
 
 
 def _read_spec(file: Path) -> dict[str, Any]:
-    """Return the mapping in `file`. Raises click.UsageError for files that other commands read."""
+    """Return the mapping in `file`. Raises click.UsageError if it is a compose file or a Kubernetes manifest."""
     body = read_body(file)
     for key, kind, command in (("services", "a compose file", "stack deploy"), ("apiVersion", "a manifest", "apply")):
         if key in body and "image" not in body:
@@ -122,21 +122,21 @@ def _read_spec(file: Path) -> dict[str, Any]:
 
 
 def add_settings(body: dict[str, Any], options: Mapping[str, Any]) -> None:
-    """Overlay the spec `body` with the flags of CONTAINER_OPTIONS."""
+    """Apply the flags in `CONTAINER_OPTIONS` to the spec `body`, in place."""
     body |= make_plain_settings(options)
     for field, values in make_mapped_settings(options).items():
         merge(body, field, values)
 
 
 def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
-    """Return the spec in the output of ``app info``. All other bodies are returned unchanged."""
+    """Extract the spec if `body` is the output of ``app info``. Otherwise return `body` unchanged."""
     if "running_replicas" not in body:
         return body
     from consensus.model.app_spec import AppSpec
 
     spec = {name: body[name] for name in AppSpec.__struct_fields__ if name in body}
     if spec.get("service") == spec.get("name"):
-        # The default name of the service, which a spec leaves out.
+        # The service has its default name, which a spec omits.
         del spec["service"]
     if spec.get("mode") == "global":
         spec.pop("replicas", None)
@@ -144,7 +144,7 @@ def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
 
 
 def _drop_nulls(value: Any) -> Any:
-    """Return `value` without its null fields, which mean that nothing is set."""
+    """Recursively remove the null fields of `value`, since null means unset."""
     match value:
         case dict():
             return {name: _drop_nulls(item) for name, item in value.items() if item is not None}
@@ -154,16 +154,16 @@ def _drop_nulls(value: Any) -> Any:
 
 
 def apply_options(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
-    """Set the fields `names` of the spec `body` to the options of the same names, if they are given."""
+    """Copy the options listed in `names` to the same fields of the spec `body`, skipping those not given."""
     body |= pick_given(options, names)
     if options["image"] is not None:
-        # The tag may have moved, so the registry must be asked again.
+        # The tag may point to a new image, so it must be resolved again.
         for name in ("image_digest", "image_architectures"):
             body.pop(name, None)
 
 
 def pick_given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
-    """Return the options `prefix` + name that are given, by name."""
+    """Map each of `names` to the value of the option `prefix` + name, skipping options that were not given."""
     return {name: options[prefix + name] for name in names if options[prefix + name] is not None}
 
 
@@ -171,7 +171,7 @@ PROBES = ("command", "http", "tcp", "disable")
 
 
 def make_health_target(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
-    """Return the probe in `health_check`. None if no flag sets one."""
+    """Build the probe of a `health_check` from the command, HTTP or TCP flag. Return None if none is set."""
     if command is not None:
         return {"command": command}
     if http is not None:
@@ -212,7 +212,10 @@ def _parse_dependency(text: str) -> dict[str, str]:
 
 
 def _parse_toleration(text: str) -> dict[str, str]:
-    """Read the syntax of ``node taint``. Without a value, the toleration matches every value of the taint."""
+    """Parse ``KEY[=VALUE][:EFFECT]``, as in ``node taint``.
+
+    Without a value, any value of the taint is tolerated.
+    """
     name, colon, effect = text.partition(":")
     key, equals, value = name.partition("=")
     if not key or (colon and not effect):
@@ -222,7 +225,7 @@ def _parse_toleration(text: str) -> dict[str, str]:
 
 
 def merge(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
-    """Overlay the mapping `body[key]` with `values`. Raises click.UsageError if it is not a mapping."""
+    """Merge `values` into the mapping `body[key]`. Raises click.UsageError if that is not a mapping."""
     if values:
         body[key] = {**get_mapping(body, key), **values}
 

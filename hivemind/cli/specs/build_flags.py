@@ -1,4 +1,7 @@
-"""The flags of ``hivemind set`` for a stack's build settings. Each has the name of its field."""
+"""The flags of ``hivemind set`` for a stack's build settings.
+
+Each flag is named after the field that it sets.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,10 @@ add_build_options = combine_options(tuple(_OPTIONS.values()))
 
 
 def take_build_change(service: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Remove the build flags from `options`, and return their `BuildChange`. Raises click.UsageError."""
+    """Remove the build flags from `options`, and return them as the fields of a `BuildChange`.
+
+    Raises click.UsageError if they are given for a service other than `BUILT_SERVICE`.
+    """
     change = {name: value for name in BUILD_FIELDS if (value := options.pop(name)) not in (None, ())}
     if change and service != BUILT_SERVICE:
         raise click.UsageError(

@@ -1,4 +1,4 @@
-"""Arguments of a container's command, which come after ``--``."""
+"""Parse the arguments for a container's command, which follow ``--`` on the command line."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from hivemind.terminal.remarks import print_remark
 
 
 class WithContainerArgs(click.Command):
-    """A command with the argument `args`. Words without ``--`` before them are taken, too, and named."""
+    """A click command that collects a container's arguments in its `args` parameter.
+
+    Extra words are accepted even without ``--``, but then a note tells the user how they were interpreted.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         has_dashes = "--" in args

@@ -1,4 +1,7 @@
-"""Flags for the settings of containers, named as those of ``docker run``, and the short forms of compose files."""
+"""CLI flags for container settings, named like those of ``docker run``.
+
+Also expands the short syntax that compose files allow for the same settings.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ import click
 
 
 class _Cores(click.ParamType[float]):
-    """A number of CPU cores, or of thousandths as in Kubernetes: ``0.5`` or ``500m``."""
+    """The click type for a CPU amount, in cores (``0.5``) or in millicores as in Kubernetes (``500m``)."""
 
     name = "cores"
 
@@ -33,7 +36,7 @@ _LISTS = {
     "dns_search": "dns_search",
     "dns_option": "dns_opt",
 }
-"""The field of the spec for each repeatable flag, whose values replace the field's."""
+"""Maps each repeatable flag to the list field of the spec that its values replace."""
 _PLAIN = {
     "workdir": "working_dir",
     "user": "user",
@@ -107,7 +110,7 @@ CONTAINER_OPTIONS = (
 
 
 def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of the spec that the flags replace."""
+    """Return the spec fields that the container flags replace entirely, rather than merge into."""
     fields = {field: options[flag] for flag, field in _PLAIN.items() if options[flag] is not None}
     fields |= {field: list(options[flag]) for flag, field in _LISTS.items() if options[flag]}
     fields |= _parse_networks(options["network"])
@@ -122,7 +125,7 @@ def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _parse_gpus(text: str) -> dict[str, Any]:
-    """Parse the forms of ``docker run --gpus``, which needs quotes around several devices."""
+    """Parse a ``--gpus`` value in the syntax of ``docker run``, including Docker's quotes around a device list."""
     bare = text.strip('"')
     ids = bare.removeprefix("device=").split(",")
     if bare.startswith("device=") and all(each and "=" not in each for each in ids):
@@ -136,7 +139,10 @@ def _parse_gpus(text: str) -> dict[str, Any]:
 
 
 def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
-    """Parse the names of networks. Docker's network `bridge` is that of all containers without another one."""
+    """Convert ``--network`` values to spec fields.
+
+    `bridge` and `default` mean the default network and are dropped.
+    """
     if not names:
         return {}
     if names[0] in ("host", "none") and len(names) == 1:
@@ -147,7 +153,7 @@ def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
 
 
 def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """Return the entries that the flags add to fields of the spec that are mappings."""
+    """Return the entries that the container flags add to mapping fields of the spec, such as `ulimits`."""
     return {
         "ulimits": dict(_parse_ulimit("--ulimit", text) for text in options["ulimit"]),
         "extra_hosts": dict(_parse_host("--add-host", text) for text in options["add_host"]),
@@ -158,7 +164,10 @@ def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]
 
 
 def expand_settings(body: dict[str, Any]) -> None:
-    """Write out the short forms that compose files allow. Raises click.UsageError, which names the malformed field."""
+    """Expand compose-style short syntax in the container settings of `body`, in place.
+
+    Raises click.UsageError, which names the malformed field.
+    """
     if isinstance(text := body.get("entrypoint"), str):
         body["entrypoint"] = _split_words("entrypoint", text)
     for field in ("dns", "dns_search"):
@@ -186,9 +195,9 @@ def _parse_assignment(where: str, text: str) -> tuple[str, str]:
 
 
 def _parse_host(where: str, text: str) -> tuple[str, str]:
-    """Parse an extra host.
+    """Parse an extra /etc/hosts entry: ``NAME:ADDRESS``, or ``NAME=ADDRESS`` as in compose files.
 
-    Compose files also allow ``NAME=ADDRESS``, and both allow brackets around an IPv6 address.
+    An IPv6 address may be in brackets.
     """
     name, _, address = text.partition("=" if "=" in text else ":")
     if not name or not address:

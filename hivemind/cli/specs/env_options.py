@@ -1,4 +1,4 @@
-"""Flags for the variables of containers, as ``docker run`` and ``docker service update`` have them."""
+"""CLI flags for a container's environment variables, as in ``docker run`` and ``docker service update``."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ ENV_OPTIONS = (
 def apply_env_flags(
     before: dict[str, str], env: Sequence[str], env_files: Sequence[Path], env_rm: Sequence[str]
 ) -> dict[str, str]:
-    """Return the variables `before`, changed by the flags. --env takes precedence over files.
+    """Apply --env-rm, --env-file and --env, in that order, to a copy of the variables `before`.
 
-    Raises click.UsageError for malformed variables, and for those that this shell does not have.
+    Raises click.UsageError for a malformed variable, or if ``--env NAME`` names one that is not set in this shell.
     """
     variables = {name: value for name, value in before.items() if name not in env_rm}
     for file in env_files:
@@ -51,7 +51,7 @@ def apply_env_flags(
 
 
 def _read(file: Path) -> dict[str, str]:
-    """Read a file of variables. As with ``docker run``, quotes and dollar signs are part of a value."""
+    """Read an env file. As with ``docker run``, quotes and dollar signs in a value are literal."""
     from api.formats.compose.loader.env_file import parse_env_variables
     from api.formats.compose.loader.errors import ComposeError
     from hivemind.cli.inputs.data_source import read_file

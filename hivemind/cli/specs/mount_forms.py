@@ -1,5 +1,8 @@
-"""Docker's short forms for mounts: ``data:/data`` for a volume, ``/srv/data:/data:ro`` for a path of the node, and
-``/tmp:size=64m`` for a directory in memory. For secrets and configs: ``token:/etc/token`` and ``TOKEN=token``."""
+"""Parse Docker's short syntax for mounts, in CLI flags and spec files.
+
+Examples: ``data:/data`` for a volume, ``/srv/data:/data:ro`` for a bind mount, and ``/tmp:size=64m`` for a tmpfs.
+Secrets and configs use ``token:/etc/token`` for a file, and ``TOKEN=token`` for an environment variable.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ _TARGETS = ("target", "dst", "destination")
 
 
 class _Mount(click.types.StringParamType):
-    """Makes Docker's ``type=volume,source=data,target=/data,readonly`` the short form ``data:/data:ro``."""
+    """The click type of ``--volume``, which converts Docker's ``--mount`` syntax to the short syntax.
+
+    For example, ``type=volume,source=data,target=/data,readonly`` becomes ``data:/data:ro``.
+    """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         parts = dict(part.partition("=")[::2] for part in str(value).split(","))
@@ -66,14 +72,14 @@ MOUNT_OPTIONS = (
         "--tmpfs", multiple=True, metavar=_TMPFS_FORM, help="Mount an in-memory directory at PATH (repeatable)."
     ),
 )
-"""The flags of commands that take a spec. `add_mounts` reads them."""
+"""The mount flags of commands that take a spec. `add_mounts` applies their values."""
 
 
 def parse_mounts(volumes: Sequence[tuple[str, Any]], tmpfs: Sequence[tuple[str, Any]] = ()) -> dict[str, list[Any]]:
-    """Return the fields `volumes`, `anonymous_volumes`, `binds` and `scratch` of a spec, those with mounts.
+    """Parse mounts into the spec fields `volumes`, `anonymous_volumes`, `binds` and `scratch`.
 
-    `volumes` and `tmpfs` are pairs of a field or flag, for messages, and a short form. Long forms are returned as they
-    are. Raises click.UsageError.
+    Empty fields are omitted. Each item of `volumes` and `tmpfs` is a pair: the flag or field to name in error messages,
+    and the mount. Mounts that are already in the long syntax pass through unchanged. Raises click.UsageError.
     """
     fields: dict[str, list[Any]] = {}
     for where, item in volumes:
@@ -92,10 +98,10 @@ def add_mounts(
     secrets: Sequence[str],
     configs: Sequence[str],
 ) -> None:
-    """Replace the mounts of the spec `body` that the flags set."""
+    """Apply the mount flags to the spec `body`. Each kind of mount that they set replaces the existing list."""
     given = parse_mounts([("--volume", text) for text in volumes], [("--tmpfs", text) for text in tmpfs])
     if isinstance(body.get("anonymous_volumes"), list):
-        # A mount at the path of an anonymous volume takes its place.
+        # A new mount replaces an anonymous volume at the same path.
         taken = [mount["mount_path"] for name in ("volumes", "binds", "scratch") for mount in given.get(name, ())]
         body["anonymous_volumes"] = [path for path in body["anonymous_volumes"] if path not in taken]
     body.update(given)
@@ -106,7 +112,7 @@ def add_mounts(
 
 
 def expand_mounts(body: dict[str, Any]) -> None:
-    """Write out the short forms in the spec `body`."""
+    """Expand the short syntax of mounts, secrets and configs in the spec `body`, in place."""
     short: Mapping[str, Any] = {name: body[name] for name in ("volumes", "scratch") if isinstance(body.get(name), list)}
     items = {name: [(f"{name}[{i}]", item) for i, item in enumerate(short[name])] for name in short}
     long = parse_mounts(items.get("volumes", []), items.get("scratch", []))

@@ -1,4 +1,4 @@
-"""Turns the flags of ``hivemind set`` into a change of a service's settings."""
+"""Convert the flags of ``hivemind set`` to a patch of a stack service's settings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hivemind.cli.specs.route_forms import parse_route
 from hivemind.cli.specs.strategy_options import make_strategy_body
 
 _MERGED_BY_FLAGS = ("health_check", "restart", "autoscale", "image_updates", "logging")
-"""A patch replaces these fields whole, while a flag changes only a part of them."""
+"""Fields that a patch replaces entirely but a flag changes only partly, so current values are merged in."""
 
 
 def make_change(
@@ -31,7 +31,10 @@ def make_change(
     env_rm: Sequence[str],
     **options: Any,
 ) -> dict[str, Any]:
-    """Return the `ServiceChange` for the flags. `current` is the running spec, if any. Raises click.UsageError."""
+    """Build the `ServiceChange` request body from the flags. Raises click.UsageError.
+
+    `current` is the service's running spec, if it has one.
+    """
     patch = _read_spec_flags(current, options) | ({} if schedule is None else {"schedule": schedule})
     entries = _parse("the flags", patch)
     entries += (FieldValue(("env", name)) for name in env_rm)
@@ -77,7 +80,10 @@ def _parse(place: str, patch: Mapping[str, Any]) -> list[FieldValue]:
 
 
 def _read_field(text: str) -> list[FieldValue]:
-    """Read ``FIELD=VALUE``. The value is JSON if the field accepts that, and otherwise text, as for ``user=1000``."""
+    """Parse ``FIELD=VALUE``.
+
+    The value is JSON if the field accepts that, and otherwise a string, as in ``user=1000``.
+    """
     name, equals, value = text.partition("=")
     if not (name and equals):
         raise click.UsageError(f"--field: expected FIELD=VALUE, got {text[:80]!r}")

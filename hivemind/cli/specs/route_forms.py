@@ -1,4 +1,4 @@
-"""The short form of routes in ``--domain`` and files: ``shop.example.com/api=8080``."""
+"""Parse the short route syntax, such as ``shop.example.com/api=8080``, in ``--domain`` and spec files."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ DOMAIN_OPTION = click.option(
 
 
 def parse_route(where: str, text: str) -> dict[str, Any]:
-    """Return the route that `text` means. Raises click.UsageError."""
+    """Parse a route in the short syntax. Raises click.UsageError, prefixed with `where`."""
     from consensus.model.http_route import route_fields
 
     try:
@@ -27,7 +27,7 @@ def parse_route(where: str, text: str) -> dict[str, Any]:
 
 
 def expand_routes(body: dict[str, Any]) -> None:
-    """Write out the short forms in `routes` of a spec."""
+    """Expand the short syntax in the `routes` of the spec `body`, in place."""
     if isinstance(routes := body.get("routes"), list):
         body["routes"] = [
             parse_route(f"routes[{i}]", each) if isinstance(each, str) else each for i, each in enumerate(routes)
@@ -36,7 +36,9 @@ def expand_routes(body: dict[str, Any]) -> None:
 
 
 def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
-    """Replace the routes of a spec by those of ``--domain``. Routes that it has already keep their other settings.
+    """Replace a spec's routes with the ``--domain`` values.
+
+    A route that already exists keeps its other settings.
 
     Raises click.UsageError.
     """
@@ -53,7 +55,7 @@ def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
 
 
 def _add_ports(body: dict[str, Any], routes: Iterable[Any]) -> None:
-    """Add the containers' ports that only routes name."""
+    """Add to the spec's `ports` any container port that `routes` use but that is not listed yet."""
     ports = body.get("ports") or []
     if not isinstance(ports, list):
         return

@@ -1,4 +1,4 @@
-"""Docker's short forms for parts of a spec, such as ``8080:80`` for a port, in flags and files."""
+"""Parse Docker's short syntax for spec fields, such as ``8080:80`` for a port, in CLI flags and spec files."""
 
 from __future__ import annotations
 
@@ -21,9 +21,11 @@ _RANGES = re.compile(
 
 
 def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
-    """Return the spec `body` with its short forms written out: ``ports: ["8080:80"]``, ``volumes: ["data:/data"]``,
-    ``env: ["A=1"]``, ``routes: [shop.example.com]``, ``restart: on-failure:3``. Raises click.UsageError, which names
-    the malformed field."""
+    """Expand all short syntax in the spec `body`, in place, and return it.
+
+    Examples: ``ports: ["8080:80"]``, ``volumes: ["data:/data"]``, ``env: ["A=1"]``, ``routes: [shop.example.com]`` and
+    ``restart: on-failure:3``. Raises click.UsageError, which names the malformed field.
+    """
     if isinstance(ports := body.get("ports"), list):
         body["ports"] = [
             each
@@ -47,9 +49,9 @@ def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_assignments(field: str, items: Iterable[Any]) -> Iterable[tuple[str, str]]:
-    """Parse assignments of variables.
+    """Parse a list of ``KEY=VALUE`` strings for `env` or `labels`.
 
-    As with ``docker run -e NAME``, a variable without a value is copied from this process if it is set here.
+    As with ``docker run -e NAME``, an environment variable without a value is copied from this process, if it is set.
     """
     for i, item in enumerate(items):
         if field == "env" and isinstance(item, str) and item and "=" not in item:
@@ -67,9 +69,9 @@ def parse_pair(where: str, text: str) -> tuple[str, str]:
 
 
 def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
-    """Return the ports of a short form, also of a range (``8000-8002:80-82``), or of ``published=8080,target=80``.
+    """Parse ports given as ``8080:80``, as a range (``8000-8002:80-82``), or as ``published=8080,target=80``.
 
-    Both forms may have ``,mode=host``.
+    Every form may include ``,mode=host``.
     """
     text, mode = split_port_mode(where, text)
     fields = dict(part.partition("=")[::2] for part in text.split(",")) if "target=" in text else {}
@@ -80,7 +82,7 @@ def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
 
 
 def split_port_mode(where: str, text: str) -> tuple[str, dict[str, str]]:
-    """Return `text` without its part ``mode=…``, and the fields that this part gives a port."""
+    """Split ``mode=…`` off a port string. Return the rest, and the port fields that the mode sets."""
     parts = text.split(",")
     modes = [part.removeprefix("mode=") for part in parts if part.startswith("mode=")]
     if modes not in ([], ["ingress"], ["host"]):
@@ -136,7 +138,7 @@ def restart(where: str, text: str) -> dict[str, Any]:
     policy, colon, attempts = text.partition(":")
     policy = _OF_KUBERNETES.get(policy, policy)
     if policy == "unless-stopped":
-        # An app that a user stopped has no replicas, so `always` does not restart it either.
+        # A stopped app has no replicas, so `always` already behaves like `unless-stopped`.
         policy = "always"
     if policy not in ("always", "on-failure", "no") or (colon and not attempts.isdecimal()):
         raise click.UsageError(f"{where}: expected always, on-failure or no, optionally with :MAX, got {text!r}")

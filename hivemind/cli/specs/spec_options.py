@@ -1,4 +1,4 @@
-"""The flags for the spec of an app, for ``app deploy``, ``app plan``, ``app update`` and ``set``."""
+"""The app spec flags shared by ``app deploy``, ``app plan``, ``app update`` and ``set``."""
 
 from __future__ import annotations
 
@@ -120,6 +120,9 @@ _OPTIONS = (
 
 
 add_field_options = combine_options(_OPTIONS)
-"""Adds the flags for single fields."""
+"""A decorator that adds the flags for individual spec fields, without ``--file``."""
 add_spec_options = combine_options((_FILE_OPTION, *_OPTIONS))
-"""Adds the flags. `app_spec.deploy_body` turns them into a request body."""
+"""A decorator that adds ``--file`` and all spec flags.
+
+`app_spec.deploy_body` turns them into a request body.
+"""

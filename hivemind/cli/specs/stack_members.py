@@ -1,4 +1,4 @@
-"""Recognises the apps and jobs of stacks, which older commands change only until the next deploy."""
+"""Detect apps and jobs that belong to a stack, to warn that the next stack deploy reverts direct changes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hivemind.terminal.remarks import print_remark
 
 
 def find_stack(spec: Mapping[str, Any]) -> str | None:
-    """Return the stack that an app or job belongs to."""
+    """Return the name of the stack that an app or job belongs to, or None."""
     from consensus.model.app_spec import STACK_LABEL
 
     # The spec may come from a file that the server has yet to validate.

@@ -71,14 +71,17 @@ _OPTIONS = (
 
 
 add_strategy_options = combine_options(_OPTIONS)
-"""Adds the flags. `make_strategy_body` removes them from the command's options again."""
+"""A decorator that adds the strategy flags.
+
+`make_strategy_body` pops their values from the command's options.
+"""
 
 
 def make_strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None = None) -> dict[str, Any] | None:
-    """Return the API's `strategy`: `base` overlaid by the flags, which are removed from `options`.
+    """Build the API's `strategy` by applying the flags on top of `base`, and remove them from `options`.
 
-    If the flags name another type than that of `base`, `base` is ignored. Returns None if nothing is set.
-    Raises click.UsageError for malformed flags.
+    `base` is ignored if the flags choose a different strategy type. Returns None if nothing is set. Raises
+    click.UsageError for malformed flags.
     """
     kind, variants = options.pop("strategy"), options.pop("variants")
     fields = {name: value for name in _FIELDS if (value := options.pop(name)) is not None}

@@ -1,4 +1,4 @@
-"""``--unset``: resets fields of a spec to their defaults."""
+"""The ``--unset`` flag, which resets spec fields to their defaults."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def clear(body: dict[str, Any], names: Sequence[str], kind: type[Struct], *, fil
         if not dot:
             body.pop(field, None)
             if field == "database":
-                # It is refused without that field.
+                # The API rejects `without_copy` unless `database` is set.
                 body.pop("without_copy", None)
         elif remaining := {other: value for other, value in get_mapping(body, field).items() if other != key}:
             body[field] = remaining

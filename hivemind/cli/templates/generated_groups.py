@@ -1,4 +1,4 @@
-"""Command groups for nouns that are created, replaced and deleted as a whole."""
+"""Generate CLI command groups for simple CRUD resource types, which are always written as a whole."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ import click
 
 
 class PlainNoun(NamedTuple):
-    """An entry of generated_nouns.py.
+    """The description of a CRUD resource type, from which its commands are generated. See generated_nouns.py.
 
     Attributes:
         command: the name of the command group.
-        about: the help of the group.
-        one, many: the noun in help texts, such as "a network policy" and "network policies".
-        path: the API's path of the list.
-        key: the field of the answer that has the rows.
-        columns: table header → field of a row.
+        about: the group's help text.
+        one, many: the singular and plural for help texts, such as "a network policy" and "network policies".
+        path: the API path that lists the resources.
+        key: the response field that contains the list.
+        columns: maps each table header to a field of the resource.
     """
 
     command: str
@@ -31,8 +31,8 @@ class PlainNoun(NamedTuple):
 
 
 def make_group(noun: PlainNoun) -> click.Group:
-    """Return ``hivemind NOUN``, with `ls`, `info`, `create`, `update` and `delete`."""
-    # Imported here, because every command imports the list of plain nouns.
+    """Build the command group for a resource type, with `ls`, `info`, `create`, `update` and `delete`."""
+    # Imported lazily, because every command imports the list of CRUD resource types, and with it this module.
     from hivemind.cli.connection.session import Session, pass_session
     from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
     from hivemind.cli.templates.verbs import add_list, add_request

@@ -1,4 +1,7 @@
-"""The flags of all ``logs`` commands, and their output: stdout to stdout, stderr to stderr."""
+"""The flags and output shared by all ``logs`` commands.
+
+A container's stdout is printed to stdout, and its stderr to stderr.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ _TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
 
 
 def parse_moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Return Unix seconds for a time ago; every other text is for the API."""
+    """Convert a relative time such as ``5m`` to Unix seconds. Other values are passed on for the API to parse."""
     if value is None:
         return None
     if value[-1:] not in "smhd":
@@ -45,7 +48,7 @@ def parse_moment(context: click.Context, parameter: click.Parameter, value: str 
 
 
 def report_assumed_zone(text: str) -> None:
-    """Say that a time without a zone is read as UTC, where Docker users expect local time."""
+    """Print a note if `text` is a time without a zone: it is read as UTC, while Docker users expect local time."""
     from datetime import datetime
 
     if text.replace(".", "", 1).isdigit():
@@ -53,13 +56,13 @@ def report_assumed_zone(text: str) -> None:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
-        return  # The parser of the option reports it.
+        return  # The option's own parser reports the error.
     if moment.tzinfo is None:
         print_remark(f"The time is {moment.isoformat(' ')} UTC. Append an offset such as +01:00 for another zone.")
 
 
 class _Lines(click.IntRange):
-    """A number of lines; also ``all`` and -1, as docker and kubectl call it."""
+    """The click type of ``--tail``: a line count, or ``all`` (Docker) or -1 (kubectl) for no limit."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return None if value in ("all", "-1") else super().convert(value, param, ctx)
@@ -79,21 +82,21 @@ _OPTIONS = (
     click.option("--timestamps", "-t", is_flag=True, help="Show timestamps."),
     click.option("--grep", "-g", metavar="TEXT", help="Only lines that contain this text; --tail then counts these."),
     click.option("--ignore-case", "-i", is_flag=True, help="Ignore case when searching."),
-    # The log of a container that was restarted begins before the restart.
+    # Unlike in kubectl, no flag is needed after a restart: the log already includes the earlier output.
     click.option("--previous", "-p", is_flag=True, help="Include replicas removed within the last day."),
     choose_container,
-    # Each line names its container anyway, where there are several.
+    # Accepted and ignored: with several containers, each line is prefixed anyway.
     click.option("--prefix", is_flag=True, hidden=True, expose_value=False),
     click.option("--max-log-requests", hidden=True, expose_value=False),
 )
 
 
 def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags, which are the parameters of `print_logs`, and those of `pass_session`."""
+    """Add the log flags, which match the parameters of `print_logs`, and the `pass_session` flags to a command."""
 
     @functools.wraps(command)
     def with_lines(session: Session, /, tail: int | None, **rest: Any) -> Any:
-        # -n is --namespace in all commands, and the number of lines in those of other tools.
+        # -n means --namespace here but the line count in other tools, so treat a numeric value as --tail.
         if tail is None and session.namespace_by_flag and (session.namespace or "").isdecimal():
             tail = int(session.namespace or 0)
             session = replace(session, namespace=os.environ.get("HIVEMIND_NAMESPACE"), namespace_by_flag=False)
@@ -103,19 +106,20 @@ def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _compute_left_s(until: Scalar) -> float:
-    """Return how long a log is followed that ends at `until`: at least long enough to print what there is."""
+    """Return how many seconds to follow a log that ends at `until`: at least enough to print existing lines."""
     from api.http.times import parse_time
 
     return math.inf if until is None else max(_PRINT_S, parse_time(str(until)) - time.time())
 
 
 class LogSource(NamedTuple):
-    """What has a log.
+    """A resource whose log is to be printed.
 
     Attributes:
-        owner: the segments of its path, such as "apps", "web".
-        name: what its lines begin with beside those of others; empty where the API names the container of each line.
-        side: the init container or sidecar whose log is meant, instead of that in the query.
+        owner: the segments of the resource's API path, such as "apps", "web".
+        name: the prefix for its lines when several logs are printed. Empty if the API already prefixes each line with
+            its container.
+        side: the init container or sidecar to read. Overrides the container in the query.
     """
 
     owner: Sequence[str]
@@ -124,7 +128,7 @@ class LogSource(NamedTuple):
 
 
 def print_logs(session: Session, *owner: str, **options: Any) -> bool:
-    """Print logs as `print_all_logs` does, for the resource with the path `owner`."""
+    """Print the log of one resource, whose API path segments are `owner`. See `print_all_logs`."""
     return print_all_logs(session, [LogSource(owner)], **options)
 
 
@@ -139,9 +143,10 @@ def print_all_logs(
     previous: bool = False,
     **query: Scalar,
 ) -> bool:
-    """Print the logs of resources; with `follow`, until they end. Returns False if Ctrl-C ended it.
+    """Print the logs of `sources`, and return False if the user interrupted with Ctrl-C.
 
-    The lines of several are in the order of their times, and with `follow` in that of their arrival.
+    With `follow`, lines are streamed in order of arrival until the logs end. Otherwise, several logs are merged by
+    timestamp.
     """
     from hivemind.cli.output.log_lines import LinesByTime, NamedLines
 

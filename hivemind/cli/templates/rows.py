@@ -1,4 +1,4 @@
-"""The flags of all ``ls`` commands: which rows are printed, and how."""
+"""The flags shared by all ``ls`` commands, which filter, sort and format the listed rows."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _DOCKER_FIELDS = {
     "config.image": "image",
     "networksettings.ipaddress": "ip_address",
 }
-"""Fields of `docker inspect` → those here."""
+"""Maps the field names of `docker inspect` to Hivemind's."""
 _DOCKER_COLUMNS = {
     "availability": "status",
     "container": "id",
@@ -60,18 +60,21 @@ _DOCKER_COLUMNS = {
     "runningfor": "startedat",
     "services": "apps",
 }
-"""Fields of Docker's lists → those here, or columns, where the rows lack them."""
+"""Maps Docker's list fields to Hivemind's fields or column headers.
+
+Used if a row has no field of that name.
+"""
 _ADDRESSES = re.compile(
     r"\{\{ *range [^}]*\.NetworkSettings\.Networks *\}\}(\{\{ *\.IPAddress *\}\}\s*)\{\{ *end *\}\}"
 )
-"""Docker's template for the addresses of a container."""
+"""Matches the template commonly used with Docker to print a container's IP addresses."""
 _FIELDS = {
     "metadata.name": "name",
     "metadata.namespace": "namespace",
     "spec.nodeName": "node_id",
     "status.phase": "status",
 }
-"""Those of kubectl's --field-selector."""
+"""Maps the fields of kubectl's --field-selector to Hivemind's."""
 _DOCKER_STATUSES = {"exited": ("completed", "failed", "stopped"), "dead": ("lost",), "up": ("running",)}
 _WHOLE = re.compile(r"\{\{\s*json\s+\.\s*\}\}")
 _PLACEHOLDER = re.compile(r"\{\{\s*(?P<json>json\s+)?\.(?P<name>[\w.-]*)\s*\}\}")
@@ -106,22 +109,22 @@ _HABITS = (
     click.option("--sort-by", hidden=True),
     click.option("--show-labels", is_flag=True, hidden=True),
     click.option("--field-selector", hidden=True),
-    # For completion, which looks for the beginnings of names.
+    # Omits namespace prefixes. Used by shell completion, which matches the start of a name.
     click.option("--bare", is_flag=True, hidden=True),
 )
-"""Flags of Docker and kubectl."""
+"""Hidden flags, mostly for compatibility with Docker and kubectl."""
 _TIMES = ("created_at", "started_at", "joined_at", "timestamp")
-"""What kubectl's `creationTimestamp` is here: the first that the rows have."""
+"""The equivalents of kubectl's `creationTimestamp`. The first field that a row has is used."""
 
 
 class View(Struct, frozen=True):
-    """The values of the flags.
+    """The settings with which an ``ls`` command filters, sorts and prints its rows.
 
     Attributes:
-        columns: those of the table: header → field.
-        readable: makes a row of the table from an item.
-        qualified: whether `quiet` prints names outside of `default` with their namespaces, as commands take them.
-        optional: the headers of columns that are left out while no row has a value in them.
+        columns: maps each table header to a field.
+        readable: converts an API item to a table row.
+        qualified: whether `quiet` prints names outside `default` as ``namespace/name``, the form that commands accept.
+        optional: the headers of columns that are hidden if no row has a value for them.
     """
 
     columns: Mapping[str, str]
@@ -137,11 +140,11 @@ class View(Struct, frozen=True):
 
     @classmethod
     def from_template(cls, template: str) -> View:
-        """Make a view of only the fields that `template` names."""
+        """Create a view that prints only the fields named in `template`."""
         return cls({}, lambda row: row, quiet=False, no_headers=False, filters=(), template=template)
 
     def print(self, output: str, rows: Sequence[Row]) -> None:
-        """Print the rows. Raises click.UsageError for fields that the rows do not have."""
+        """Filter and print the rows. Raises click.UsageError if a flag names an unknown field."""
         rows = self.filter_rows(rows)
         if output in ("json", "yaml") or output.startswith(TEMPLATES):
             show(output, rows, headers=not self.no_headers)
@@ -183,7 +186,7 @@ class View(Struct, frozen=True):
         return found if self.sort_by is None else self._sort(found, self.sort_by)
 
     def _sort(self, rows: list[Row], path: str) -> list[Row]:
-        """Sort the rows. `path` is a field, also in kubectl's form such as ``{.metadata.name}``."""
+        """Sort the rows by the field `path`, which may be in kubectl's form, such as ``{.metadata.name}``."""
         name = path.strip("{}").removeprefix(".").removeprefix("metadata.")
 
         def key(row: Row) -> tuple[bool, Any]:
@@ -195,7 +198,7 @@ class View(Struct, frozen=True):
 
     def _passes(self, row: Row, name: str, value: str) -> bool:
         match name, value:
-            # Docker's filters that name no field.
+            # Docker filters that do not correspond to a field.
             case "ancestor", _ if "image" in row:
                 return row["image"] == value or str(row["image"]).startswith(f"{value}:")
             case "publish" | "expose", _ if "ports" in row:
@@ -207,16 +210,18 @@ class View(Struct, frozen=True):
                 return True
             case "status", _ if value in _DOCKER_STATUSES:
                 return row.get("status") in _DOCKER_STATUSES[value]
-            # As in the API, so that offboarding finds all that depends on a user.
+            # Also match `responsible`, as the API does, so that offboarding finds everything that depends on a user.
             case "owner", _ if _has(row.get("responsible", []), value):
                 return True
-        # As with Docker, the name of an app also finds its containers.
+        # As with Docker, filtering by an app's name also finds its containers.
         is_of_app = name == "name" and "app" in row and _has(row["app"], value)
         return is_of_app or _has(self._get_value("--filter", row, name), value)
 
     def _is_labelled(self, row: Row, selector: str) -> bool:
-        """Return whether the row has these labels; also ``app=web`` for a container of the app, which has no such
-        label."""
+        """Return whether a row matches a label selector.
+
+        The row's own fields count as labels too, so ``app=web`` matches the containers of the app web.
+        """
         from hivemind.cli.inputs.label_selector import selects
 
         def label(key: str) -> str | None:
@@ -231,7 +236,7 @@ class View(Struct, frozen=True):
             raise click.UsageError(f"--selector: {error}") from None
 
     def _print_template(self, template: str, rows: Sequence[Row]) -> None:
-        """Print the rows by a template of Docker, as far as it only names fields."""
+        """Print the rows using a Docker ``--format`` template. Only field references are supported."""
         table = template.startswith("table ")
         template = _ADDRESSES.sub(r"\1", template.removeprefix("table "))
         template = template.replace("\\t", "\t").replace("\\n", "\n")
@@ -256,8 +261,7 @@ class View(Struct, frozen=True):
         return _PLACEHOLDER.sub(text, template)
 
     def _get_value(self, flag: str, row: Row, name: str) -> Any:
-        """Return the field that `name` means: a field's name as in JSON or in Docker's spelling, or a column's
-        header."""
+        """Return a row's value for `name`, which is a JSON field name, its Docker equivalent, or a column header."""
         if name.lower() == "state.running":
             return str(row.get("status") == "running").lower()
         if name.lower() == "health" and isinstance(row.get("health"), Mapping):
@@ -279,7 +283,7 @@ class View(Struct, frozen=True):
 
 
 def _explain_empty(session: Session, rows: Sequence[Row]) -> str:
-    """Return why a list is empty."""
+    """Return a message that explains why a list is empty."""
     if rows:
         return f"none of {len(rows)} has these values"
     return "none" if session.namespace is None else f"none in namespace {session.namespace!r}"
@@ -290,7 +294,10 @@ def _normalise(name: str) -> str:
 
 
 def _has(value: Any, wanted: str) -> bool:
-    """Return whether `value`, or an item of it, is `wanted`. Items of a mapping are ``KEY`` and ``KEY=VALUE``."""
+    """Return whether `value`, or any of its items, matches the glob pattern `wanted`.
+
+    A mapping's entries match both as ``KEY`` and as ``KEY=VALUE``.
+    """
     return any(fnmatchcase(text, wanted) for text in _list_texts(value))
 
 
@@ -317,11 +324,14 @@ def list_options(
     fit_columns: Callable[[Sequence[Row]], Mapping[str, str]] | None = None,
     optional: Collection[str] = (),
 ) -> Callable[[Callable[..., Sequence[Row]]], Callable[..., None]]:
-    """Make the callback of an ``ls`` command from a function that returns the rows. Adds `pass_session`.
+    """Return a decorator that turns a function returning rows into the callback of an ``ls`` command.
 
-    `columns`, `readable`, `qualified` and `optional` are as in `View`. `notes` are printed below a table on a terminal.
-    The function gets a session whose output is that of `Session`. `choose_columns` gets the command's own options,
-    and returns the columns to use in place of `columns`. `fit_columns` does so from the rows.
+    The decorator adds the list flags and `pass_session`. The function receives a session whose output is never ``wide``
+    or ``name``.
+
+    `columns`, `readable`, `qualified` and `optional` are described in `View`. `notes` returns lines to print below the
+    table on a terminal. Two callbacks can replace `columns`: `choose_columns` is called with the command's own options,
+    and `fit_columns` with the rows.
     """
 
     def decorate(read: Callable[..., Sequence[Row]]) -> Callable[..., None]:
@@ -385,7 +395,7 @@ def _translate_selector(fields: str | None) -> Iterator[str]:
 
 
 def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
-    """Add the column of labels. The labels come second, because narrow terminals get the first columns."""
+    """Insert the LABELS column in second place, because narrow terminals show only the first columns."""
     (first, *others) = columns.items()
     return dict([first, ("LABELS", "labels"), *others])
 

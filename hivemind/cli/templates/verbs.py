@@ -1,4 +1,4 @@
-"""Commands with a single request, such as ls, info and delete."""
+"""Templates for CLI commands that send a single request, such as ls, info and delete."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 SEVERAL: dict[str, Any] = {"nargs": -1, "required": True}
-"""Settings of an argument that takes several names."""
+"""The keyword arguments of a `click.argument` that accepts one or more names."""
 _OF_SEVERAL = ("info", "delete", "rm", "suspend", "resume", "usage")
 _NAMESPACED = {
     f"{path}/{{name}}"
@@ -47,13 +47,13 @@ def add_list(
     row: Callable[[Row], Row] = lambda row: row,
     qualified: bool = True,
 ) -> None:
-    """Add the command `ls`, which prints the whole list at `path`.
+    """Add an `ls` command to `group`, which prints the whole list at the API path `path`.
 
     Args:
-        key: the field of the answer that has the list.
+        key: the response field that contains the list.
         text: the help text.
-        row: makes a row of the table from an item.
-        qualified: whether names are unique in their namespaces only.
+        row: converts an API item to a table row.
+        qualified: whether names are unique only within a namespace.
     """
 
     @group.command("ls", help=text)
@@ -71,11 +71,11 @@ def add_request(
     *,
     readable: Callable[[Row], Row] = lambda answer: answer,
 ) -> None:
-    """Add the command `name`, which sends a request without a body.
+    """Add a command called `name` to `group`, which sends one request without a body.
 
-    The variables of `path`, such as ``/groups/{name}``, are its arguments; `text` is its help text. The commands of
-    `_OF_SEVERAL` take several names, if the path has one variable. `readable` makes what people get from an answer.
-    A row that has a namespace is deleted only in the chosen one.
+    The variables in `path`, such as ``/groups/{name}``, become the command's arguments, and `text` is its help.
+    Commands listed in `_OF_SEVERAL` accept several names if the path has one variable. `readable` converts the response
+    for table output. A namespaced resource is deleted only if it is in the chosen namespace.
     """
     variables = re.findall(r"\{(\w+)\}", path)
     several = name in _OF_SEVERAL and len(variables) == 1
@@ -108,7 +108,7 @@ def add_request(
 
 
 def add_versions(group: click.Group, path: str, text: str) -> None:
-    """Add the command `versions` for resources at `path`, whose versions are kept."""
+    """Add a `versions` command to `group`, which lists the stored versions of a resource at `path`."""
 
     @group.command(help=text)
     @click.argument("name")
@@ -125,9 +125,10 @@ def run_for_each(
     *,
     before_output: Callable[[], None] = lambda: None,
 ) -> None:
-    """Call `work` for each of `names`, then `before_output`, and print the answers; of several names, as a list.
+    """Call `work` for each of `names`, then call `before_output`, then print the responses.
 
-    If the API refuses one of several, the others are done, and the exit code is that of the first error.
+    With several names, JSON and YAML output is a list. If the API rejects one name, the others are still processed, and
+    the exit code is that of the first error.
     """
     from hivemind.client import ApiError
 

@@ -1,7 +1,7 @@
-"""Waits for drains, reboots and upgrades, and says why they do not finish.
+"""Wait for node drains, reboots and upgrades from the CLI, and show what is holding them up.
 
 drain_progress.py       waits until a node is drained, and shows the containers that block the drain
-reboot_progress.py      follows a reboot of machines
-upgrade_progress.py     follows an upgrade of the cluster
-waiting_operations.py   names the operations that wait for another one
+reboot_progress.py      follows a rolling reboot of nodes
+upgrade_progress.py     follows a cluster upgrade
+waiting_operations.py   reports operations that are queued behind another operation
 """

@@ -1,4 +1,4 @@
-"""Waits until a node is drained, and shows the moves of volumes and what blocks the drain."""
+"""Wait until a node is drained, showing volume moves and anything that blocks the drain."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from hivemind.terminal.remarks import Exit
 from hivemind.watching.polling import look_until
 
 App = tuple[str, str]
-"""A namespace and a name."""
+"""An app's namespace and name."""
 
 
 async def count_moving(client: AsyncRequests, node_id: str) -> Counter[App]:
-    """Return the apps that answer on the node, each with the number of its replicas that answer on any node."""
+    """For each app with a serving replica on the node, count its serving replicas in the whole cluster."""
     try:
         there = {app for app, _ in await _list_answering(client, node_id=node_id)}
         return Counter([app for app in sorted(there) for _ in await _list_answering(client, app)])
     except ApiError as error:
         if error.status != 403:
             raise
-        return Counter()  # A key may have the permissions for nodes, and none for apps.
+        return Counter()  # An API key may have permission to read nodes but not apps.
 
 
 async def _list_answering(client: AsyncRequests, app: App | None = None, **filters: str) -> list[tuple[App, str]]:
@@ -45,7 +45,10 @@ async def _list_answering(client: AsyncRequests, app: App | None = None, **filte
 
 
 async def _wait_for_apps(client: Client, moved: Counter[App], timeout_s: float) -> list[App]:
-    """Return the apps that have fewer answering replicas than before the drain, once there are none or time is up."""
+    """Wait until each app has as many serving replicas as before the drain, or as it now desires.
+
+    Returns the apps that still have fewer when the timeout expires.
+    """
     waiting = dict(moved)
 
     async def look() -> bool:
@@ -66,9 +69,11 @@ async def _wait_for_apps(client: Client, moved: Counter[App], timeout_s: float) 
 
 
 def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: Counter[App]) -> None:
-    """Return when no container is left, the node writes no volume with copies, and the apps in `moved` answer.
+    """Wait until the node is drained and the apps in `moved` are serving again.
 
-    Exits 1 after `timeout_s`, if the drain is cancelled, or as soon as all others stay because of their volumes.
+    A node is drained when it has no containers and is not the writer of any replicated volume. Exits with status 1
+    after `timeout_s`, if the drain is cancelled, or as soon as all remaining containers are pinned to the node by their
+    volumes.
     """
     end_s = time.monotonic() + timeout_s
     with show_bar(f"{node_id}: draining") as progress:

@@ -1,4 +1,4 @@
-"""Follows a reboot of machines, also while the node that answers is down."""
+"""Follow a rolling reboot of nodes from the CLI, even while the node that serves the API is down."""
 
 from __future__ import annotations
 
@@ -21,16 +21,17 @@ Run = dict[str, Any]
 _PATH = "/cluster/reboot"
 _SHORTEST_PAUSE_S = 1.0
 _LONGEST_PAUSE_S = 5.0
-"""Keeps a long wait under the API's 1,000 requests an hour."""
+"""The maximum poll interval. It keeps a long wait under the API's limit of 1,000 requests per hour."""
 _ANSWER_S = 40.0
 _LEAST_PATIENCE_S = 120.0
 _GOES_ON = "The reboot continues: `hivemind node reboot --status` follows it, and `--cancel` cancels it"
 
 
 def follow_reboot(session: Session, *, until_end: bool) -> Run | None:
-    """Return the present or the last reboot; with `until_end`, when it has ended. None if the cluster has had none.
+    """Return the current or most recent rolling reboot, or None if there has never been one.
 
-    Raises ClientError, for an unreachable cluster only after the time that a machine may take to reboot.
+    With `until_end`, first wait for it to finish. Raises ClientError, but while waiting tolerates an unreachable
+    cluster for as long as a machine may take to reboot.
     """
     run: Run | None = session.ask(lambda client: client.get(_PATH))["reboot"]
     if run is None or run["status"] != "running" or not until_end:
@@ -61,7 +62,7 @@ async def _follow(client: Client, run: Run, bar: Bar) -> Run:
             is_silent = True
             continue
         heard_at_s, is_silent = trio.current_time(), False
-        # A node that has just started may answer from an earlier state.
+        # A node that has just restarted may return stale state.
         if now is not None and now["id"] == run["id"] and len(now["rebooted"]) >= len(run["rebooted"]):
             pause_s = pause_s if now["stage"] == run["stage"] else _SHORTEST_PAUSE_S
             run = now
@@ -82,7 +83,7 @@ def describe_stage(run: Run) -> str:
 
 
 def report_reboot(session: Session, run: Run | None) -> None:
-    """Print the state of a reboot. Exits 1 if it has failed or was cancelled."""
+    """Print the status of a rolling reboot. Exit with status 1 if it failed or was cancelled."""
     if session.output != "table":
         show(session.output, {"reboot": run})
     elif run is None:
@@ -95,7 +96,7 @@ def report_reboot(session: Session, run: Run | None) -> None:
         ending = "has stopped" if run["status"] == "failed" else "was cancelled"
         reason = run["message"] and f": {run['message']}"
         click.echo(f"hivemind: the reboot {ending} at {run['node_id']}{reason}", err=True)
-        # A machine that got its order needs a person, and no further order.
+        # A node that was already told to reboot needs an operator's attention, not a second reboot.
         ordered = [*run["rebooted"], run["node_id"]] if run["stage"] == "rebooting" else run["rebooted"]
         if rest := [node_id for node_id in run["nodes"] if node_id not in ordered]:
             click.echo(f"hivemind: `hivemind node reboot {' '.join(rest)}` continues with the rest", err=True)

@@ -1,4 +1,4 @@
-"""Follows an upgrade of the cluster, also while the node that answers restarts."""
+"""Follow a cluster upgrade from the CLI, even while the node that serves the API restarts."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from hivemind.terminal.progress import show_bar
 
 _PAUSE_S = 1.5
 _SILENCE_S = 600.0
-"""Longer than a node takes to return to its previous program."""
+"""How long to tolerate an unreachable server. This is longer than a node needs to roll back an upgrade."""
 _TURNS = ("waiting", "upgrading", "upgraded", "rolled_back", "failed")
 
 
 def follow_upgrade(session: Session, upgrade: dict[str, Any]) -> dict[str, Any]:
-    """Show the steps of a running upgrade, and return it when it has ended. Raises ClientError."""
+    """Show the progress of a running upgrade, and return its final state. Raises ClientError."""
     with show_bar("upgrading") as progress:
         said: dict[str, str] = {}
 

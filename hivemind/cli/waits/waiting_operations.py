@@ -1,4 +1,4 @@
-"""Names the operations that wait for another one."""
+"""Tell the CLI user about cluster operations that are queued behind another operation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _POLL_S = 2.0
 
 
 async def _fetch(client: AsyncRequests, **filters: str) -> list[dict[str, Any]]:
-    """Return nothing without the permission, and from older nodes."""
+    """Fetch the waiting operations. Return an empty list if permission is denied or the node is too old."""
     try:
         return list((await client.get("/operations", status="waiting", limit=1000, **filters))["operations"])
     except ApiError as error:
@@ -29,7 +29,7 @@ async def _fetch(client: AsyncRequests, **filters: str) -> list[dict[str, Any]]:
 
 
 async def fetch_waits(client: AsyncRequests, namespace: str | None = None) -> list[str]:
-    """Return a sentence for each waiting operation of a namespace; by default of all."""
+    """Return messages that describe the waiting operations in `namespace`, or in all namespaces by default."""
     rows = await (_fetch(client) if namespace is None else _fetch(client, namespace=namespace))
     lines = [f"{row['namespace']}: " * (namespace is None and bool(row["namespace"])) + row["message"] for row in rows]
     more = len(lines) - _MAX_SHOWN
@@ -37,12 +37,15 @@ async def fetch_waits(client: AsyncRequests, namespace: str | None = None) -> li
 
 
 def run_in_turn(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
-    """Return the result of a long request for the object `name`, and print what the request waits for meanwhile."""
+    """Run a slow request on the object `name`, and return its result.
+
+    While the request is queued behind other operations, print what it is waiting for.
+    """
     return session.run(lambda client: report_waits(client, name, work))
 
 
 async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
-    """As `run_in_turn`, under trio."""
+    """Await `work` while printing what it is queued behind. This is the async form of `run_in_turn`."""
     import trio
 
     async def report() -> None:
@@ -52,7 +55,7 @@ async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRe
             try:
                 rows = await _fetch(client)
             except ClientError:
-                # The request itself reports a cluster that does not respond.
+                # If the cluster is unreachable, the main request reports that.
                 continue
             for message in sorted({row["message"] for row in rows if bare in row["title"].split()} - printed):
                 printed.add(message)
@@ -63,7 +66,7 @@ async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRe
         try:
             return await work(client)
         except Exception as error:
-            # Raised outside of the nursery, which would wrap it in a group.
+            # Re-raise outside the nursery, which would wrap the error in an ExceptionGroup.
             failure = error
         finally:
             nursery.cancel_scope.cancel()

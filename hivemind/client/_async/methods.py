@@ -1,7 +1,7 @@
-"""All methods of the client.
+"""Combines all API methods of the client into one class.
 
-Lists take `limit`, `offset`, `sort`, `order`, and any scalar field as a filter. All methods raise as `request` does,
-and UnexpectedAnswer if the server's answer does not fit its model.
+List methods accept `limit`, `offset`, `sort`, `order`, and any scalar field as a filter. All methods raise the same
+errors as `request`, and UnexpectedAnswer if the response does not match its expected type.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from hivemind.client.specs import Spec
 
 
 class AsyncMethods(AsyncNounMethods, AsyncLogMethods, AsyncArchiveMethods):
-    """The generated methods, and those whose answer has another form."""
+    """All API methods: the generated ones, plus hand-written ones for responses that need special handling."""
 
     async def login(self, username: str, password: str, *, code: str | None = None) -> models.Login:
-        """Log in, with a `code` if the user has a second factor. The client uses the new token from then on."""
+        """Log in, and use the new token for later requests. Pass `code` if the user has two-factor authentication."""
         body = {"username": username, "password": password} | ({"code": code} if code else {})
         answer = typed(await self.post("/auth/login", body), models.Login)
         self.credentials = Token(answer.token)
@@ -35,14 +35,14 @@ class AsyncMethods(AsyncNounMethods, AsyncLogMethods, AsyncArchiveMethods):
         return typed(await self.post("/deploy?dry_run=true", app), models.DryRun)
 
     async def app_spec(self, name: str) -> dict[str, Any]:
-        """Get the present spec of an app, to change it and give it to `update_app`.
+        """Get an app's current spec, so that it can be modified and passed to `update_app`.
 
-        Settings that this client does not know stay as they are.
+        Settings that this client version does not know are preserved.
         """
         path = f"/apps/{path_part(name)}"
         spec: dict[str, Any] = (await self.get(f"{path}/history", limit=1))["revisions"][0]["spec"]
         if spec.get("mode") != "global":
-            # Scaling makes no revision.
+            # Scaling does not create a revision, so read the current replica count separately.
             spec["replicas"] = (await self.get(path))["replicas"]
         return spec
 
@@ -52,19 +52,19 @@ class AsyncMethods(AsyncNounMethods, AsyncLogMethods, AsyncArchiveMethods):
         *,
         atomic: bool = False,
     ) -> list[models.OperationResult]:
-        """Perform several operations in order and get the result of each.
+        """Run several operations in order, and return the result of each.
 
-        With `atomic`, which needs changes only, all of them succeed or none is done.
+        With `atomic`, either all succeed or none is applied. All operations must then be writes.
         """
         data = await self.post("/batch", {"operations": operations, "atomic": atomic})
         return typed(data["results"], list[models.OperationResult])
 
     async def join_token(self) -> str:
-        """Get the token with which a new node joins."""
+        """Get the token that a new node needs to join the cluster."""
         return str((await self.get("/cluster/token"))["token"])
 
     async def metrics(self) -> str:
-        """Get the metrics of the asked node in Prometheus' text format."""
+        """Get the metrics of the contacted node in the Prometheus text format."""
         return await self.text("/metrics")
 
     async def remembered_events(
@@ -76,7 +76,10 @@ class AsyncMethods(AsyncNounMethods, AsyncLogMethods, AsyncArchiveMethods):
         limit: int | None = None,
         offset: int | None = None,
     ) -> Page[models.RememberedEvent]:
-        """List past events, oldest first: by default the newest of them. `events` continues from the last one."""
+        """List past events, oldest first. By default, the page contains the most recent events.
+
+        To keep receiving events, pass the last event's ID to `events`.
+        """
         filters = {"types": ",".join(types) or None, "resources": ",".join(resources) or None, "since": since}
         query = {**filters, "limit": limit, "offset": offset}
         return await self.list_of("/events", "events", models.RememberedEvent, query)

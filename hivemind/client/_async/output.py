@@ -1,4 +1,4 @@
-"""The output of containers as a stream."""
+"""Iterators over a container's stdout and stderr, as streamed by the API."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hivemind.client.multiplexed import CONTENT_TYPE, Demultiplexer, LogCursor, 
 
 
 class AsyncPieces(Protocol):
-    """The pieces of a streamed answer, to be closed before the answer."""
+    """An iterator over the chunks of a streamed response. It must be closed before the response."""
 
     def __aiter__(self) -> AsyncIterator[bytes]: ...
 
@@ -26,13 +26,16 @@ class AsyncPieces(Protocol):
 
 
 RequestLog = Callable[[Mapping[str, str]], AbstractAsyncContextManager[tuple[Mapping[str, str], AsyncPieces]]]
-"""Requests a log from the current server with the given headers, and yields the response's headers and pieces."""
+"""A function that requests a log from the current server with extra headers.
+
+It returns a context manager that yields the response's headers and chunks.
+"""
 
 
 class AsyncOutput:
-    """An iterator over pieces of stdout and stderr, to be closed before the answer.
+    """An iterator over the stdout and stderr chunks of one response. It must be closed before the response.
 
-    Older nodes do not separate the two: there, all output is stdout.
+    Older nodes do not separate the two streams, so all their output appears as stdout.
     """
 
     def __init__(self, content_type: str, chunks: AsyncPieces) -> None:
@@ -65,7 +68,7 @@ class AsyncOutput:
 
 
 class AsyncLog:
-    """An iterator over a log, between `open` and its closing. A followed log is resumed where it broke off."""
+    """An iterator over a log's chunks, which resumes a followed log after a disconnect. Call `open` first."""
 
     _output: AsyncOutput
 
@@ -81,7 +84,7 @@ class AsyncLog:
         self._has_progressed = True
 
     async def open(self) -> None:
-        """Request the rest of the log. Raises ApiError and ServerUnreachable."""
+        """Request the log from the current position, with retries. Raises ApiError or ServerUnreachable."""
         headers = {"Accept": f"{CONTENT_TYPE}, */*;q=0.5", **self._cursor.begin_stream()}
         with self._retries as retries:
             while True:
@@ -125,7 +128,7 @@ class AsyncLog:
 
 
 class AsyncOutputLines:
-    """The lines of an output, of both streams."""
+    """An iterator over the text lines of a container's output, with stdout and stderr combined."""
 
     def __init__(self, output: AsyncIterator[Piece]) -> None:
         self._output = output

@@ -1,4 +1,4 @@
-"""Requests and streams over httpx2."""
+"""The client's HTTP transport, which sends requests and streams with httpx2."""
 
 from __future__ import annotations
 
@@ -28,12 +28,15 @@ from hivemind.client.sse import ClientEvent, Lines
 from hivemind.client.trust import trusted_by_clients_of
 
 SILENCE_S = 20.0
-"""After this time without data, the server of a stream counts as lost. It sends a heartbeat every 15 s."""
+"""A stream's server counts as lost after this long without data. Servers send a heartbeat every 15 s."""
 _EVENTS = "/stream/events"
 
 
 class AsyncTransport(AsyncRequests):
-    """Adds streams. `transport` replaces the network, for tests."""
+    """Implements requests over httpx2, and adds streaming methods.
+
+    Tests pass `transport` to replace the network.
+    """
 
     def __init__(
         self,
@@ -84,7 +87,7 @@ class AsyncTransport(AsyncRequests):
 
     @asynccontextmanager
     async def download(self, path: str, **params: Scalar) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Stream the bytes of an answer of any length. Raises as `request`, also from the iterator."""
+        """Stream a response body of any size. This method and the iterator raise the same errors as `request`."""
         async with self._pieces(path, params, {}) as (_, pieces):
             yield pieces
 
@@ -92,9 +95,10 @@ class AsyncTransport(AsyncRequests):
     async def exchange(
         self, path: str, pieces: AsyncIterator[bytes], **params: Scalar
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """POST a body of any length, and stream the answer. Nothing is repeated, as `pieces` can be read only once.
+        """POST a streamed body, and stream the response.
 
-        Raises as `request`, also from the iterator.
+        The request is never retried, because `pieces` can be read only once. This method and the iterator raise the
+        same errors as `request`.
         """
         headers = {"Content-Type": "application/octet-stream"}
         async with (
@@ -104,9 +108,9 @@ class AsyncTransport(AsyncRequests):
             yield response
 
     async def upload(self, path: str, pieces: AsyncIterator[bytes], **params: Scalar) -> Response:
-        """PUT a body of any length. A failed request is not repeated, as `pieces` can be read only once.
+        """PUT a streamed body of any size.
 
-        Raises as `request`.
+        The request is never retried, because `pieces` can be read only once. Raises the same errors as `request`.
         """
         headers = {"Content-Type": "application/octet-stream"}
         async with self._stream("PUT", path, params, headers, pieces) as answer:
@@ -115,7 +119,7 @@ class AsyncTransport(AsyncRequests):
 
     @asynccontextmanager
     async def lines(self, path: str, **params: Scalar) -> AsyncIterator[AsyncIterator[str]]:
-        """Stream the lines of a log that is followed (``logs?follow=true``). Raises as `request`."""
+        """Stream the lines of a followed log (``logs?follow=true``). Raises the same errors as `request`."""
         async with self.output(path, **params) as output:
             yield AsyncOutputLines(output)
 
@@ -160,13 +164,13 @@ class AsyncTransport(AsyncRequests):
     async def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
     ) -> AsyncGenerator[ClientEvent, None]:
-        """Stream the events after `since`, by default only new ones.
+        """Stream the events after the event ID `since`, or only new events if it is None.
 
-        If the server fails, freezes or loses its leader, the stream is resumed at another one, without a gap or a
-        duplicate. The stream has no end: close it with `contextlib.aclosing`.
+        If the server fails, hangs or loses its leader, the stream resumes on another server without gaps or duplicates.
+        The stream never ends: close it with `contextlib.aclosing`.
 
         Raises:
-            ApiError: the API refused the request, or no server had a leader for `retry_for_s`.
+            ApiError: the API rejected the request, or no server had a leader for `retry_for_s`.
             ServerUnreachable: no server could be reached for `retry_for_s`.
         """
         params = {"types": ",".join(types) or None, "resources": ",".join(resources) or None}
@@ -213,13 +217,13 @@ def _unreachable(server: str, error: httpx2.TransportError, *, pinned: bool = Fa
         return refusal
     refused = isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout)
     cause: BaseException | None = error
-    # Errors of TLS have no text of their own.
+    # TLS errors have no message, so use that of their cause.
     while cause is not None and not str(cause):
         cause = cause.__cause__ or cause.__context__
     reason = str(cause or type(error).__name__)
     if isinstance(error, httpx2.RemoteProtocolError):
         reason = perhaps_tls(server, reason)
     elif isinstance(error, httpx2.TimeoutException):
-        # Their causes say "cancelled due to deadline", or name a line of OpenSSL.
+        # The underlying messages are unhelpful: "cancelled due to deadline", or a line number in OpenSSL.
         reason = "timed out while connecting" if refused else "timed out waiting for a response"
     return ServerUnreachable(f"{server}: {reason}", refused=refused)

@@ -1,4 +1,4 @@
-"""Answers that several operations share."""
+"""Response types that several API operations share."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ Scalar = str | int | float | bool | None
 
 
 class Page(Struct, Generic[T], frozen=True):
-    """A part of a list. `total` is the length of the whole list after filtering. The offsets are None at its ends."""
+    """One page of a list.
+
+    `total` is the length of the whole filtered list. `next_offset` is None on the last page, and `prev_offset` on the
+    first.
+    """
 
     items: list[T]
     total: int

@@ -1,10 +1,10 @@
-"""Floating addresses that a cloud provider routes, where ARP has no effect.
+"""Floating IP addresses in clouds, which are moved through the provider's API because ARP has no effect.
 
-driver.py    what a provider tells about an address and the machines for it
-hosts.py     which machine each node is
-plan.py      which node should have an address, and what is wrong if none can
-keeper.py    the leader's part, which asks the provider and moves the address
-links.py     each node's part: it has the addresses that arrive untranslated, and tells the leader what identifies it
+driver.py    the provider interface: looks up an address and its possible hosts, and reassigns it
+hosts.py     matches cluster nodes to the provider's machines
+plan.py      decides which node should hold an address, or explains why none can
+keeper.py    the leader's controller, which queries the provider and moves addresses
+links.py     runs on every node: adds addresses that arrive without NAT to an interface, and reports to the leader
 
-hosts.py and plan.py are pure. An address is never allocated, released or left unassigned on purpose.
+hosts.py and plan.py do no I/O. Hivemind never allocates or releases an address, or deliberately leaves one unassigned.
 """

@@ -1,4 +1,4 @@
-"""The interface to the floating addresses of a provider."""
+"""The interface for looking up and reassigning floating IP addresses at a cloud provider."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from msgspec import Struct
 
 
 class ProviderAddress(Struct, frozen=True, kw_only=True):
-    """A floating address of the account.
+    """A floating IP address, as the provider reports it.
 
     Attributes:
-        id: what the provider's requests name it by.
-        area: where it can be routed: a network zone at Hetzner, a region at DigitalOcean.
-        host_id: the machine that has it, or at AWS the interface of a gateway or balancer; "" if it is unassigned.
-        is_moving: whether the provider is still changing it.
-        is_exclusive: whether a machine can have only one address of its IP version.
-        network: the addresses that move with it; "" if it moves alone.
+        id: the provider's identifier for the address.
+        area: where it can be routed: a network zone at Hetzner, or a region at DigitalOcean.
+        host_id: the machine that holds it, or "" if it is unassigned. On AWS, this may be the interface of a gateway or
+            load balancer.
+        is_moving: whether a reassignment is still in progress.
+        is_exclusive: whether a machine can hold only one floating address of this IP version.
+        network: the address range that moves together with it, or "" if it moves alone.
     """
 
     id: str
@@ -29,17 +30,17 @@ class ProviderAddress(Struct, frozen=True, kw_only=True):
 
 
 class Host(Struct, frozen=True, kw_only=True):
-    """A machine of the account, with regard to one floating address.
+    """A machine in the provider account, as a possible holder of one particular floating address.
 
     Attributes:
-        public: its own public addresses and networks, without floating ones.
+        public: its own public addresses and networks, excluding floating addresses.
         private: its private addresses.
-        macs: the hardware addresses of its interfaces, in lower case, as far as the provider tells them.
-        interface_id: at AWS, its primary interface.
-        delivered_to: the private address to which the provider translates the floating one; "" if it does not, and
-            a description if it does not tell.
-        displaced: the public address that it loses when it gets the floating one.
-        obstacle: why it cannot get the address.
+        macs: the MAC addresses of its interfaces, in lower case, if the provider reports them.
+        interface_id: on AWS, its primary network interface.
+        delivered_to: the private address that the provider translates the floating address to. It is "" if there is no
+            NAT, and a description if the provider does not report the address.
+        displaced: the public address that it would lose by receiving the floating address.
+        obstacle: why it cannot receive the address, or "".
     """
 
     id: str
@@ -56,10 +57,10 @@ class Host(Struct, frozen=True, kw_only=True):
 
 @runtime_checkable
 class AddressDriver(Protocol):
-    """A provider with floating addresses. All methods raise CloudRefusal and CloudAway."""
+    """The floating address operations of a provider. All methods may raise CloudRefusal or CloudAway."""
 
     async def find_address(self, address: str) -> ProviderAddress:
-        """Return the account's address. Raises CloudMissing if it has none like it."""
+        """Look up a floating address. Raises CloudMissing if the account does not own it."""
         ...
 
     async def list_hosts(self, address: ProviderAddress) -> list[Host]:
@@ -67,5 +68,8 @@ class AddressDriver(Protocol):
         ...
 
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
-        """Order the move to `host`, wherever the address is. It has ended only when `find_address` says so."""
+        """Request that the address be moved to `host`.
+
+        The move is complete only when `find_address` shows it there.
+        """
         ...

@@ -1,6 +1,8 @@
-"""Finds the machine of each node among those of a provider's account. Pure.
+"""Match cluster nodes to the machines in a cloud provider account, for moving floating addresses.
 
-A private address proves nothing, since machines in other networks have the same one. Nor does a name.
+Does no I/O.
+
+Private addresses and names are not used for matching, because machines in other networks may have the same ones.
 """
 
 from __future__ import annotations
@@ -15,12 +17,12 @@ from hivemind.cloud.addresses.driver import Host
 
 
 class NodeReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node tells the leader about itself, for one floating address.
+    """A node's report to the leader about its network, for one floating address.
 
     Attributes:
-        addresses, macs: those of its interfaces.
-        bound_to: the only address at which it listens; "" if it listens at all.
-        problem: why it would not get the packets to the address.
+        addresses, macs: the IP and MAC addresses of its interfaces.
+        bound_to: the single address that it listens on, or "" if it listens on all.
+        problem: why it would not receive packets for the floating address, or "".
     """
 
     addresses: tuple[str, ...] = ()
@@ -32,9 +34,9 @@ class NodeReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 def match_hosts(
     state: State, provider: str, hosts: Sequence[Host], reports: Mapping[str, NodeReport]
 ) -> dict[str, Host]:
-    """Return the machines by node id. A node that fits no machine, or several, is left out.
+    """Map node IDs to their machines. A node that matches no machine, or several, is omitted.
 
-    `reports` has the nodes that have answered, by id.
+    `reports` contains the reports of the nodes that responded, by node ID.
     """
     by_id = {host.id: host for host in hosts}
     by_mac = {mac: host for host in hosts for mac in host.macs}

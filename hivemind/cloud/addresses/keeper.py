@@ -1,9 +1,11 @@
-"""Moves floating addresses at their providers while this node leads.
+"""The leader's controller that keeps each cloud floating address assigned to a healthy node.
 
-Each address has a task that works in rounds: it asks the provider and the nodes, records the holder, and moves the
-address if plan.py says so. The target is in the state before the provider hears of it, so a new leader goes on with the
-same move. A round begins when a node's fitness changes, and otherwise after a pause that grows, since an order whose
-answer was lost may still arrive, and a person may move the address.
+Each address has a task that works in rounds. A round queries the provider and the nodes, records the current holder,
+and moves the address if plan.py decides to. The target is committed to the replicated state before the provider is
+called, so a new leader continues the same move.
+
+A round starts when a node's fitness changes. Rounds also repeat at growing intervals, because a request whose response
+was lost may still take effect, and an operator may move the address by hand.
 """
 
 from __future__ import annotations
@@ -40,19 +42,25 @@ log = structlog.get_logger()
 
 FIRST_PAUSE_S = 2.0
 LAST_RETRY_S = 30.0
-"""The longest pause while an address is not served, or should move."""
+"""The maximum interval between rounds while an address is not served, or needs to move."""
 LAST_PAUSE_S = 300.0
-"""A round takes about three requests, and Hetzner allows 3,600 an hour."""
+"""The maximum interval between rounds otherwise.
+
+A round makes about three requests; Hetzner allows 3,600 an hour.
+"""
 ARRIVES_WITHIN_S = 30.0
 _LOOK_S = 1.0
 
 
 class _NotRecorded(Exception):
-    """The state has not taken a proposal, so the round begins again."""
+    """Raised when a proposal was not applied to the replicated state, to restart the round."""
 
 
 class _Memory:
-    """What this leader has learnt about one address. See `plan.decide`."""
+    """The current leader's in-memory history of one address: its known hosts and failed moves.
+
+    See `plan.decide`.
+    """
 
     def __init__(self) -> None:
         self.own_hosts: set[str] = set()
@@ -60,12 +68,12 @@ class _Memory:
 
 
 class AddressKeeper:
-    """Keeps each address of a provider at a node that can serve it.
+    """Keeps each cloud floating address assigned to a node that can serve it.
 
     Args:
-        driver: returns the driver of a provider. Raises CloudRefusal.
-        ask: returns the report of a node, by its id, about an address. Raises GatewayError.
-        now_s: returns Unix time.
+        driver: returns the address driver for a provider. Raises CloudRefusal.
+        ask: takes a node ID and an address, and fetches that node's report. Raises GatewayError.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -92,7 +100,7 @@ class AddressKeeper:
         await while_leading(self._raft, self._lead)
 
     async def check(self, row: FloatingAddress) -> None:
-        """Return if the account has the address, no stranger uses it, and a node can take it. Raises CloudError."""
+        """Raise CloudError unless the account owns the address, no foreign machine uses it, and a node can take it."""
         try:
             survey = await self._survey(row, await self._open(row))
         except CloudMissing as error:
@@ -104,13 +112,13 @@ class AddressKeeper:
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
-                # The wait can last for months, so it keeps only its tables and no whole State.
+                # This wait can last months, so hold only the relevant tables in memory rather than a whole State.
                 inputs = _select_inputs(self._fsm.state)
                 await self._match_rows(self._fsm.state, workers)
                 await self._fsm.wait_for_change(**inputs)
 
     async def _match_rows(self, state: State, workers: Workers) -> None:
-        """Give each kept address a worker, and resolve the alerts of all other addresses."""
+        """Run a worker for each managed address, and resolve the alerts of all other addresses."""
         rows = list(filter(_is_kept, state.addresses.values()))
         workers.update(
             {
@@ -140,7 +148,7 @@ class AddressKeeper:
                 log.warning("floating_address_waits", address=address, reason=str(error))
                 decision = plan.Decision(problem=str(error), is_served=self._rate_holder(address) < plan.Fitness.DOWN)
                 least_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
-            # One failure is usual at providers.
+            # Alert only on the second problem in a row, because single provider failures are common.
             if had_problem or not decision.problem:
                 await self._update_alert(address, decision)
             if had_problem != bool(decision.problem) or decision.target is not None:
@@ -153,10 +161,14 @@ class AddressKeeper:
                 pauses.reset()
 
     async def _run_round(self, row: FloatingAddress, memory: _Memory) -> plan.Decision:
-        """Return the decision, with its outcome if it was a move. Raises CloudError, _NotRecorded."""
+        """Inspect one address, move it if needed, and return the decision, updated with the move's result.
+
+        Raises CloudError or _NotRecorded.
+        """
         driver = await self._open(row)
         survey = await self._survey(row, driver)
-        # At AWS, a second address would push the first off a machine that both had chosen.
+        # Decide for one address at a time. On AWS, if two addresses chose the same machine, the second would evict the
+        # first.
         async with self._deciding:
             state = self._fsm.state
             if row.address not in state.addresses:
@@ -177,7 +189,7 @@ class AddressKeeper:
             await driver.assign_address(survey.address, host)
             await _wait_for_arrival(driver, row.address, host)
         except CloudError as error:
-            # Even a request to wait may be about this machine only, so the next round prefers another.
+            # Even a "retry later" error may be specific to this machine, so the next round prefers another.
             memory.failures[decision.target] += 1
             pause_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
             raise CloudAway(f"it did not move to {decision.target}: {error}", retry_after_s=pause_s) from error
@@ -192,7 +204,10 @@ class AddressKeeper:
         return await self._driver(provider)
 
     async def _survey(self, row: FloatingAddress, driver: AddressDriver) -> plan.Survey:
-        """Ask the nodes first, since the provider's answer must be fresh. Raises CloudError."""
+        """Collect the nodes' reports and the provider's view of an address. Raises CloudError.
+
+        The nodes are queried first, so that the provider's data is as fresh as possible.
+        """
         reports: dict[str, NodeReport] = {}
 
         async def ask(node_id: str) -> None:
@@ -217,7 +232,7 @@ class AddressKeeper:
     # -- waiting
 
     async def _wait(self, row: FloatingAddress, seen: object, pause_s: float) -> bool:
-        """Wait for `pause_s`, or until the nodes differ from `seen`. Returns whether they do."""
+        """Wait for `pause_s`, or until the nodes' state differs from `seen`. Return whether it changed."""
         with trio.move_on_after(pause_s):
             while self._describe_nodes(row) == seen:
                 ends_s = (plan.compute_restart_end_s(node) - self._now_s() for node in self._fsm.state.nodes.values())
@@ -227,7 +242,7 @@ class AddressKeeper:
         return False
 
     def _describe_nodes(self, row: FloatingAddress) -> object:
-        """Return what a decision reads from the state, to compare it."""
+        """Return a snapshot of the state that affects a decision, for detecting changes."""
         state, wall_s = self._fsm.state, self._now_s()
         nodes = {
             node.id: (node.status is NodeStatus.READY, node.boot_id, plan.rate(row, node, wall_s))
@@ -245,7 +260,7 @@ class AddressKeeper:
     # -- proposals
 
     async def _record(self, address: str, assigned_to: str | None, wanted_at: str | None) -> None:
-        """Raises _NotRecorded."""
+        """Commit the address's holder and target, if they changed. Raises _NotRecorded if the proposal fails."""
         row = self._fsm.state.addresses.get(address)
         if row is not None and (row.assigned_to, row.wanted_at) == (assigned_to, wanted_at):
             return
@@ -265,7 +280,7 @@ class AddressKeeper:
 
 
 async def _wait_for_arrival(driver: AddressDriver, address: str, host: Host) -> None:
-    """Return when the provider shows the address at `host`. Raises CloudError."""
+    """Poll until the provider shows the address assigned to `host`. Raises CloudError on timeout or failure."""
     deadline = trio.current_time() + ARRIVES_WITHIN_S
     while (found := await driver.find_address(address)).host_id != host.id or found.is_moving:
         if trio.current_time() >= deadline:
@@ -280,5 +295,5 @@ def _is_kept(row: FloatingAddress) -> bool:
 
 
 def _select_inputs(state: State) -> dict[str, object]:
-    """Return the tables whose changes concern the addresses, by name."""
+    """Return the state tables whose changes affect floating addresses, by table name."""
     return state.select("addresses", "alerts", *(("nodes", "cloud_providers") if state.addresses else ()))

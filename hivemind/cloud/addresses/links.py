@@ -1,7 +1,8 @@
-"""Puts the floating addresses that a provider delivers untranslated on an interface of this node.
+"""Add cloud floating addresses to this node's interfaces, if the provider delivers them without NAT.
 
-Every candidate has such an address all the time, and the provider alone decides which of them gets the packets. So a
-move needs nothing from the node that has died, and packets that still reach the last holder are answered.
+Every candidate node has the address configured at all times, and the provider alone decides which node receives the
+packets. A failover therefore needs no help from the failed node, and packets that still reach the previous holder get a
+response.
 """
 
 from __future__ import annotations
@@ -27,18 +28,23 @@ from runtime.peers.nodes import Service
 
 log = structlog.get_logger()
 REPORT = Service("address.report", str, NodeReport, 2.0)
-"""Takes a floating address, which need not exist yet. The node first adds those that its kernel has lost."""
+"""The peer service that returns a node's `NodeReport` for a floating address, even an unregistered one.
+
+Before it responds, the node re-adds any addresses that are missing from its interfaces.
+"""
 LOOK_S = 5.0
-"""How soon an address is added again that a network manager has removed, as systemd-networkd does when it restarts."""
+"""How often to re-add addresses that a network manager removed, as systemd-networkd does when it restarts."""
 
 
 class AddressLinks:
-    """Keeps this node's interfaces in line with the state. The addresses stay while the daemon restarts.
+    """Keeps the floating addresses on this node's interfaces in sync with the replicated state.
+
+    The addresses stay in place while the daemon restarts.
 
     Args:
-        record: the file that lists what this node has added. It removes no other address.
-        bind: the address at which the node listens. Nodes on loopback share a machine, so they leave it alone.
-        caught_up: returns when the state is current. An older one may lack an address that the node is serving.
+        record: the file that lists the addresses that this node added. No other address is ever removed.
+        bind: the address that the node listens on. Nodes on loopback share a machine, so they change nothing.
+        caught_up: waits until the local state is up to date. Older state may lack an address that the node is serving.
     """
 
     def __init__(
@@ -53,8 +59,8 @@ class AddressLinks:
         self._problems: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Follow the state until cancelled."""
-        # After a reboot, the holder must answer even if the cluster has no leader.
+        """Apply changes in the replicated state to the interfaces, until cancelled."""
+        # Restore the recorded addresses first: after a reboot, the holder must serve even if the cluster has no leader.
         await self._update(is_current=False)
         await self._caught_up()
         wanted, look_at_s = None, math.inf
@@ -68,13 +74,13 @@ class AddressLinks:
                 with trio.move_on_at(look_at_s):
                     await self._fsm.wait_for_change(**inputs)
         finally:
-            # The daemon of a node that leaves ends as soon as the state says so.
+            # A leaving node's daemon exits as soon as the node is removed from the state, so clean up now.
             if self._node_id not in self._fsm.state.nodes:
                 with trio.CancelScope(shield=True):
                     await self._update()
 
     async def report(self, address: str) -> NodeReport:
-        """Serve REPORT."""
+        """Return this node's report for a floating address. This is the handler of the `REPORT` peer service."""
         await self._update()
         problem = self._problems.get(address, "")
         if self._bind.is_loopback:
@@ -88,7 +94,10 @@ class AddressLinks:
         )
 
     async def _update(self, *, is_current: bool = True) -> None:
-        """Add and remove addresses. Unless the state `is_current`, all that this node has added are wanted."""
+        """Add and remove addresses to match the state.
+
+        If `is_current` is False, only restore the recorded addresses.
+        """
         async with self._lock:
             wanted = list_local_addresses(self._fsm.state, self._node_id)
             if self._bind.is_loopback:
@@ -102,7 +111,7 @@ class AddressLinks:
 
 
 def list_local_addresses(state: State, node_id: str) -> dict[str, str]:
-    """Return the addresses of providers that the node needs, each with its interface."""
+    """Return the cloud floating addresses that the node must configure locally, mapped to their interfaces."""
     node = state.nodes.get(node_id)
     return {
         row.address: row.interface or kernel.LOOPBACK
@@ -113,13 +122,19 @@ def list_local_addresses(state: State, node_id: str) -> dict[str, str]:
 
 
 def _arrives_untranslated(state: State, row: FloatingAddress) -> bool:
-    """AWS and DigitalOcean translate IPv4 to a private address that the machine has anyway."""
+    """Return whether the provider delivers the address's packets without NAT.
+
+    AWS and DigitalOcean translate IPv4 to a private address that the machine already has.
+    """
     provider = state.cloud_providers.get(row.provider or "")
     return provider is not None and not row.suspended and (provider.provider_type == "hetzner" or row.is_ipv6)
 
 
 def _reconcile(wanted: dict[str, str], record: Path, may_remove: bool) -> dict[str, str]:
-    """Add and remove addresses, and return why some are missing, by address. Blocks. Raises OSError, DecodeError."""
+    """Add and remove addresses in the kernel, and return an error for each address that could not be added.
+
+    This call blocks. Raises OSError or DecodeError.
+    """
     before = msgspec.json.decode(record.read_bytes(), type=dict[str, str]) if record.exists() else {}
     wanted = wanted if may_remove else before
     added = dict(before)
@@ -135,7 +150,7 @@ def _reconcile(wanted: dict[str, str], record: Path, may_remove: bool) -> dict[s
                 del added[address]
     present = {each.ip for each in kernel.read_addresses()}
     missing = {address: interface for address, interface in wanted.items() if address not in present}
-    # Recorded first, so that a crash leaves no address that nobody removes.
+    # Write the record first, so that a crash cannot leave an untracked address behind.
     if (added := added | missing) != before:
         durable.write(record, msgspec.json.encode(added))
     for address, interface in missing.items():

@@ -1,6 +1,6 @@
-"""Decides which node should have a floating address at a provider, and says what is wrong if none can. Pure.
+"""Decide which node should hold a cloud floating address, or explain why none can. Does no I/O.
 
-An address moves only to a node that is fitter than its holder, so it does not return to a node that comes back.
+An address moves only to a node with better `Fitness` than its holder, so it does not fail back when a node recovers.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _REASONS = 3
 
 
 class Fitness(enum.IntEnum):
-    """How well a node would serve an address, the best first."""
+    """How suitable a node is for serving an address. Lower is better."""
 
     FIT = 0
     UNWILLING = 1
@@ -34,12 +34,12 @@ class Fitness(enum.IntEnum):
 
 
 class Survey(Struct, frozen=True, kw_only=True):
-    """What the provider and the nodes have said about one address.
+    """The provider's and the nodes' current information about one address.
 
     Attributes:
-        machines: those of the nodes, by node id.
-        reports: those of the nodes that have answered, by node id.
-        holder: the machine that has the address, if the provider lists it.
+        machines: the nodes' machines at the provider, by node ID.
+        reports: the reports of the nodes that responded, by node ID.
+        holder: the machine that holds the address, if the provider lists it.
     """
 
     address: ProviderAddress
@@ -52,10 +52,10 @@ class Decision(Struct, frozen=True, kw_only=True):
     """The next step for an address.
 
     Attributes:
-        holder: the node that has it.
-        target: the node to move it to.
-        problem: what users should know, if it does not move.
-        is_served: whether the holder runs and gets its packets.
+        holder: the node that holds the address now.
+        target: the node to move it to, if any.
+        problem: a message for users if something is wrong and the address does not move.
+        is_served: whether the holder is up and receives the address's packets.
     """
 
     holder: str | None = None
@@ -73,12 +73,12 @@ def decide(
     own_hosts: Collection[str] = (),
     failures: Mapping[str, int] | None = None,
 ) -> Decision:
-    """Return the next step.
+    """Decide whether and where to move an address.
 
     Args:
-        wall_s: Unix time.
-        own_hosts: the ids of the nodes' machines at which this leader has seen the address, or to which it has sent it.
-        failures: how often a move has failed, by the id of its target.
+        wall_s: the Unix time.
+        own_hosts: the IDs of cluster machines that this leader has seen holding the address, or has moved it to.
+        failures: the number of failed moves, by target node ID.
     """
     holder = _find_holder(state, row, survey, own_hosts)
     if holder is None and (stranger := _describe_stranger(survey, own_hosts)):
@@ -95,7 +95,7 @@ def decide(
     able = [node for node in others if not obstacles[node.id]]
     if better := [node for node in able if rate(row, node, wall_s) < fitness]:
         failed = failures or {}
-        # A move that an earlier leader has ordered may still arrive, so its target comes first.
+        # On a tie, prefer the recorded target, because a previous leader's move to it may still complete.
         target = min(
             better, key=lambda node: (failed.get(node.id, 0), rate(row, node, wall_s), node.id != row.wanted_at)
         )
@@ -104,14 +104,14 @@ def decide(
         own = survey.reports.get(holder or "", NodeReport()).problem
         reasons = {holder: own, **obstacles} if holder and own else obstacles
         return Decision(holder=holder, problem=f"no node can take it: {_join_reasons(reasons)}")
-    # Nodes that are away have alerts of their own.
+    # Unreachable nodes have their own alerts.
     ready = {node.id: obstacles[node.id] for node in others if node.status is NodeStatus.READY}
     problem = f"no other node could take it from {holder}: {_join_reasons(ready)}" if ready and not able else ""
     return Decision(holder=holder, problem=problem, is_served=True)
 
 
 def explain_refusal(state: State, row: FloatingAddress, survey: Survey) -> str:
-    """Return why the cluster cannot adopt the address; "" if it can."""
+    """Return why the cluster cannot adopt the address, or "" if it can."""
     network, host_id = survey.address.network, survey.address.host_id
     for other in _list_other_addresses(state, row):
         if network and in_ranges([network], other.address):
@@ -126,7 +126,7 @@ def explain_refusal(state: State, row: FloatingAddress, survey: Survey) -> str:
 
 
 def rate(row: FloatingAddress, node: Node, wall_s: float) -> Fitness:
-    """Return the node's fitness as far as the state tells it. `wall_s` is Unix time."""
+    """Return the node's fitness, based only on the replicated state. `wall_s` is the Unix time."""
     if not node.holds_tasks or wall_s >= compute_restart_end_s(node):
         return Fitness.DOWN
     if node.condition(ConditionKind.DOMAINS_CLOSED) or not row.node_selector.items() <= node.all_labels.items():
@@ -146,7 +146,8 @@ def _find_holder(state: State, row: FloatingAddress, survey: Survey, own_hosts: 
     for node_id, host in sorted(survey.machines.items()):
         if host.id == host_id:
             return node_id
-    # A node that does not answer cannot prove which machine it is, so its private address or the last record decides.
+    # An unresponsive node cannot be matched to its machine, so guess from its private address or the last recorded
+    # holder.
     known = {*survey.machines, *survey.reports}
     silent = [node for node_id, node in sorted(state.nodes.items()) if node_id not in known]
     private = () if survey.holder is None else survey.holder.private
@@ -157,7 +158,7 @@ def _find_holder(state: State, row: FloatingAddress, survey: Survey, own_hosts: 
 
 
 def _describe_stranger(survey: Survey, own_hosts: Collection[str]) -> str:
-    """Return the name of what has the address outside the cluster, and may be serving at it; "" if there is none."""
+    """Describe the machine outside the cluster that holds the address and may be using it, or return ""."""
     is_abandoned = survey.address.host_id in ("", *own_hosts) or (survey.holder and survey.holder.is_stopped)
     return "" if is_abandoned else _name_holder(survey)
 
@@ -168,7 +169,7 @@ def _name_holder(survey: Survey) -> str:
 
 
 def _find_obstacle(state: State, row: FloatingAddress, survey: Survey, node: Node) -> str:
-    """Return why the address cannot move to the node; "" if it can."""
+    """Return why the address cannot move to the node, or "" if it can."""
     if node.status is not NodeStatus.READY:
         return f"its status is {node.status}"
     if node.id not in survey.reports:
@@ -181,7 +182,7 @@ def _find_obstacle(state: State, row: FloatingAddress, survey: Survey, node: Nod
     report = survey.reports[node.id]
     if host.delivered_to and report.bound_to not in ("", host.delivered_to):
         return f"it listens only at {report.bound_to}, but packets arrive at {host.delivered_to}; set `bind` to 0.0.0.0"
-    # The provider's answer may be older than the other address's move.
+    # Check the replicated state too, because the provider's response may predate another address's move.
     for other in _list_other_addresses(state, row) if survey.address.is_exclusive else ():
         if other.is_ipv6 == row.is_ipv6 and node.id in (other.assigned_to, other.wanted_at):
             return f"it has the floating address {other.address}, and its machine can have only one"

@@ -1,10 +1,10 @@
-"""Node pools, which autoscale cloud machines to fit the containers.
+"""Node pools, which autoscale cloud machines to fit the cluster's containers.
 
-plan.py      what each pool does, and why it does not do more; trials.py: what failed machines mean for the next ones
-growth.py    how many machines waiting tasks need; sizes.py: the nodes that new machines become
-spare.py     which machines the cluster can do without
-keeper.py    the leader's part, which executes the plan
+plan.py      decides each pool's next action and explains its limits; trials.py: backoff after failed machines
+growth.py    scale-up: counts the machines that unplaced tasks need; sizes.py: predicts the capacity of new nodes
+spare.py     scale-down: finds the machines that the cluster does not need
+keeper.py    the leader's controller, which executes the plan
 
-All but keeper.py are pure. Scale-up and scale-down both place tasks as the scheduler does, so neither undoes the other:
-a machine is spare only if its tasks fit elsewhere, which leaves no task unplaced.
+Only keeper.py does I/O. Scale-up and scale-down both simulate the scheduler's placement, so neither undoes the other: a
+machine is removed only if all its tasks fit elsewhere.
 """

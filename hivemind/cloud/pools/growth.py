@@ -1,4 +1,7 @@
-"""How many more machines the tasks without a place need. Pure."""
+"""Node pool scale-up: count the extra machines that unplaced tasks need, by simulating the scheduler.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,17 @@ from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
 
 PATIENCE_S = 10.0
-"""A task may find its place within this time by itself, as when another one has just stopped."""
+"""How long a task must be unplaced before it triggers a scale-up.
+
+Within this time it may be placed anyway, for example because another task has just stopped.
+"""
 
 
 class Waiting:
-    """The tasks that have lacked a place for PATIENCE_S.
+    """The tasks that have been unplaced for at least `PATIENCE_S`, with a simulation of their placement.
 
     Attributes:
-        left: the names of the containers that find no place on any node that there is, or that will soon be there.
+        left: the names of the containers that fit on no existing or expected node.
     """
 
     def __init__(self, state: State, soon_there: Iterable[Node], now_s: float) -> None:
@@ -43,13 +49,13 @@ class Waiting:
             self.count_on(soon_there)
 
     def count_on(self, nodes: Iterable[Node]) -> None:
-        """These nodes will soon be there, too."""
+        """Add nodes that are about to join to the simulation, and update `left`."""
         if self._tasks:
             self._snapshot = self._with(list(nodes))
             self.left = self._unplaced(self._snapshot)
 
     def helped_by(self, nodes: Sequence[Node]) -> tuple[int, int]:
-        """How many tasks would find a place on `nodes`, which are all alike, and how many of these nodes that takes."""
+        """Return how many more tasks would fit on the identical `nodes`, and the fewest nodes needed for that."""
         most = min(len(nodes), len(self.left))
         if not most or not (helped := len(self.left) - self._lacking(nodes[:most])):
             return 0, 0
@@ -77,7 +83,7 @@ class Waiting:
         return [self._names[each.task_id] for each in place(snapshot, self._tasks) if each.node_id is None]
 
     def _of_global_apps(self, node: Node) -> Reserved:
-        """What the apps with a replica on each node will take."""
+        """Return the resources that global apps, which run on every node, will reserve on `node`."""
         apps = [self._state.apps[name] for name in self._state.find(lookups.APPS_BY_TRAIT, "global")]
         needs = [app.spec.all_resources for app in apps if global_apps.accepts(self._state, app, node)]
         cpu = [millis(each.cpu) for each in needs]
@@ -87,6 +93,6 @@ class Waiting:
 
 
 def _present(node: Node) -> Node:
-    """A node that starts or restarts is there in a moment."""
+    """Treat a joining or restarting node as ready, since it soon will be."""
     passing = node.status in (NodeStatus.JOINING, NodeStatus.RESTARTING)
     return replace(node, status=NodeStatus.READY) if passing else node

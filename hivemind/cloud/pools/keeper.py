@@ -1,4 +1,4 @@
-"""Carries out the plans of node pools while this node leads."""
+"""The leader's autoscaling controller, which periodically plans and executes changes to node pools."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ log = structlog.get_logger()
 
 LOOK_S = 10.0
 TYPES_S = 3600.0
-"""How long the types and prices of a provider are used."""
+"""How long a provider's instance types and prices are cached."""
 RETRY_TYPES_S = 60.0
 FIRST_PRICES_S = 20.0
-"""How soon types without prices are asked again. The first prices may still be on their way."""
+"""The initial delay before refetching instance types that came without prices, which may still be loading."""
 THREAD_FROM_SIZE = 100
-"""The number of nodes and tasks from which a plan is made in a thread."""
+"""The combined number of nodes and tasks at which planning moves to a worker thread."""
 
 
 class NodePools:
-    """Adds machines to node pools and removes them, while this node leads.
+    """Adds machines to node pools and removes them, while this node is the leader.
 
     Args:
-        types: asks a provider what it offers. Raises CloudError.
-        key: returns the cluster's secret for fingerprints.
-        scheme: of the URLs of nodes.
-        cpu_use: returns the used share of each node's CPU, by node id.
-        now_s: Unix time.
+        types: fetches a provider's instance types. Raises CloudError.
+        key: returns the cluster's secret key for fingerprints.
+        scheme: the URL scheme of the nodes' API.
+        cpu_use: returns each node's CPU utilisation as a fraction, by node ID.
+        now_s: returns the Unix time.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class NodePools:
         self._now_s = now_s
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run until cancelled."""
         await while_leading(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
@@ -83,7 +83,7 @@ class NodePools:
             plan = await self._plan(known, memory)
             memory = plan.memory
             await self._carry_out(plan)
-            # Without pools, there is nothing to do before there are some.
+            # With no pools there is nothing to check, so wait without a timeout.
             with trio.move_on_after(LOOK_S if pools else float("inf")):
                 await self._fsm.wait_for_change(node_pools=pools)
 
@@ -122,14 +122,14 @@ class NodePools:
                         pool=name,
                     )
                 except UnreachableCluster as error:
-                    # The next plan reports it.
+                    # The next plan reports this problem to users.
                     log.info("node_pool_waits", pool=name, reason=str(error))
                     break
                 await self._try(order)
 
 
 class _Offers:
-    """The types of the providers with pools, asked once in TYPES_S."""
+    """A cache of the instance types of providers that have node pools, refreshed every `TYPES_S`."""
 
     def __init__(self, ask: Callable[[CloudProvider], Awaitable[OfferedTypes]]) -> None:
         self._ask = ask

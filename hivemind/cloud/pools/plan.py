@@ -1,4 +1,7 @@
-"""Decides what each node pool does, and says why it does not do more. Pure."""
+"""The node pool autoscaler's planner: decide which machines to create, replace or delete. Does no I/O.
+
+It also explains to users why a pool is not scaling further.
+"""
 
 from __future__ import annotations
 
@@ -22,19 +25,23 @@ from hivemind.cloud.pools.spare import Remainder, data_on, is_working, keeps_maj
 from hivemind.orchestrator import mass_loss
 
 _SHARE_AT_ONCE = 5
-"""At most one of so many nodes is being removed at a time."""
+"""At most one in this many ready nodes is removed at a time."""
 _MOST_SPARE = 20
 _MOST_TRIED = 40
-"""How many machines are tried at each look, the emptiest first: a try takes some milliseconds in large clusters."""
+"""The maximum number of machines to test for removal per plan, emptiest first.
+
+Each test takes a few milliseconds in a large cluster.
+"""
 
 
 class Known(Struct, frozen=True, kw_only=True):
-    """What is not in the replicated state.
+    """The planner's inputs that are not in the replicated state.
 
     Attributes:
-        types: what the providers offer; `troubles`: why that of a provider is unknown.
-        voters: the nodes that vote in Raft.
-        cpu_use: the used share of each node's CPU, by node id.
+        types: the providers' instance types.
+        troubles: why a provider's instance types are unknown, by provider name.
+        voters: the IDs of the Raft voters.
+        cpu_use: each node's CPU utilisation as a fraction, by node ID.
     """
 
     types: Types = {}
@@ -44,11 +51,13 @@ class Known(Struct, frozen=True, kw_only=True):
 
 
 class Memory(Struct, frozen=True, kw_only=True):
-    """What the leader remembers from one plan to the next, in Unix time by machine. A new leader begins without it.
+    """Timestamps that the leader carries from one plan to the next. A new leader starts without them.
+
+    Both fields map machine names to Unix times.
 
     Attributes:
-        spare_since: since when the cluster could do without the machine.
-        gone_since: since when the machine's node is no member.
+        spare_since: when the machine became unneeded.
+        gone_since: when the machine's node was first seen not to be a cluster member.
     """
 
     spare_since: Mapping[str, float] = {}
@@ -56,7 +65,7 @@ class Memory(Struct, frozen=True, kw_only=True):
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """`creations`: how many machines to order, by pool."""
+    """The planner's result. `creations` is the number of machines to create, by pool name."""
 
     creations: Mapping[str, int] = {}
     commands: list[AnyCommand] = []
@@ -64,9 +73,9 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 def make_plan(state: State, known: Known, memory: Memory, now_s: float) -> Plan:
-    """`now_s`: Unix time."""
+    """Plan the next changes to all node pools. `now_s` is the Unix time."""
     if mass_loss.pauses_rescheduling(state):
-        # Lost nodes will probably come back, and all that is known of the others may be wrong.
+        # Many nodes are lost at once. They will probably return, and the data about the others may be wrong.
         return Plan()
     pools = [_Pool(state, known, pool, now_s) for _, pool in sorted(state.node_pools.items())]
     pools.sort(key=lambda pool: (pool.price or math.inf, pool.row.name))
@@ -90,15 +99,15 @@ def make_plan(state: State, known: Known, memory: Memory, now_s: float) -> Plan:
 
 
 class _Pool:
-    """A pool while the plan is made.
+    """The working state of one pool during planning.
 
     Attributes:
-        count: its machines, without those that are being deleted.
-        has_lost: whether it has just given up a machine, which the next plan counts as a failed try.
-        lacks: whether tasks lack a place that its machines would give.
-        creates: how many machines to order.
-        reasons: why it does not do more.
-        doings: what it does.
+        count: the number of its machines, excluding those being deleted.
+        has_lost: whether this plan gave up on one of its machines. The next plan counts that as a failed attempt.
+        lacks: whether there are unplaced tasks that would fit on a new machine of this pool.
+        creates: the number of machines to create.
+        reasons: messages that explain why the pool cannot do more.
+        doings: messages that describe what the pool is doing.
     """
 
     def __init__(self, state: State, known: Known, row: NodePool, now_s: float) -> None:
@@ -115,7 +124,7 @@ class _Pool:
         self._reported = state.pool_reports.get(row.name)
         if self._reported is not None and self._reported.instance_type != row.instance_type:
             self._reported = None
-        # The last report has the price while the provider does not tell it.
+        # Fall back to the last reported price if the provider currently gives none.
         told = [each for each in (self._offer, self._reported) if each and each.hourly_price is not None]
         self._told_price = told[0].hourly_price if told else None
         self._currency = told[0].currency if told else ""
@@ -129,7 +138,10 @@ class _Pool:
 
     @property
     def surplus(self) -> int:
-        """How many machines may be removed. What other pools lack does not fit here, or it would be here."""
+        """The number of machines that may be removed.
+
+        Tasks that wait for other pools can be ignored: if they fitted on these machines, they would already run there.
+        """
         return 0 if self.lacks or self.joining or self.creates else max(0, self.count - self.row.min)
 
     @property
@@ -140,16 +152,16 @@ class _Pool:
         return Problem(Severity.WARNING, f"node-pool/{name}", f"node pool {name}: {'; '.join(self.reasons)}")
 
     def delete(self, machine: CloudMachine, reason: str, *, failed: bool = False) -> None:
-        # Never by force, which is a person's order to give up the machine's data.
+        # Never force the deletion: only a user may decide to give up a machine's data.
         self.commands.append(DeleteCloudMachine(name=machine.name, reason=reason, failed=failed))
         self.has_lost |= failed
         self.present.remove(machine)
         self.count -= 1
 
-    # -- growth
+    # -- scale-up
 
     def grow(self, waiting: Waiting) -> None:
-        """Order machines to have `min`, and for tasks that still lack a place then."""
+        """Plan new machines to reach the pool's `min`, and then more for the tasks that still do not fit."""
         pending = [each for each in self.present if each.phase is MachinePhase.PENDING and each.message]
         self.reasons += [f"machine {each.name} is not created yet: {each.message}" for each in pending]
         most, bound = self._bound()
@@ -186,7 +198,7 @@ class _Pool:
         return sizes.further(self._state, self.row, self._known.types, first, max(0, count))
 
     def _bound(self) -> tuple[int, str]:
-        """The most machines that the pool may have, and why, in words."""
+        """Return the pool's maximum number of machines, and a description of the limit that applies."""
         row = self.row
         if row.monthly_cost_limit is not None and self.price:
             affordable = int(min(row.max, row.monthly_cost_limit / (self.price * HOURS_A_MONTH) + 1e-9))
@@ -195,7 +207,7 @@ class _Pool:
         return row.max, f"max is {row.max}"
 
     def _obstacle(self) -> str:
-        """Why no machine can be created now; "" if one can."""
+        """Return why no machine can be created now, or "" if one can."""
         if self.row.monthly_cost_limit is not None and self.price is None:
             return f"the price of {self.row.instance_type} is unknown{self._trouble()}"
         try:
@@ -217,7 +229,7 @@ class _Pool:
     # -- the report
 
     def news(self) -> ReportNodePool | None:
-        """The report, if it differs from the last one."""
+        """Return a command that records the pool's status, or None if the status is unchanged."""
         row = self.row
         facts = sizes.facts_of(self._state, row.provider, row.instance_type, {})
         new = NodePoolReport(
@@ -244,9 +256,9 @@ def _containers(count: int) -> str:
 
 
 def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float) -> dict[str, float]:
-    """Delete the machines whose nodes are lost for good. New ones follow as containers need them.
+    """Plan the deletion of machines whose nodes are permanently lost. Scale-up replaces them as needed.
 
-    Returns the machines whose nodes are no members any more.
+    Returns the new `Memory.gone_since`, for the machines whose nodes are no longer cluster members.
     """
     gone: dict[str, float] = {}
     for pool in pools:
@@ -272,11 +284,14 @@ def _replace_lost(state: State, pools: list[_Pool], memory: Memory, now_s: float
     return gone
 
 
-# -- shrinking
+# -- scale-down
 
 
 def _shrink(state: State, known: Known, pools: list[_Pool], memory: Memory, now_s: float) -> dict[str, float]:
-    """Delete machines that were not needed for `remove_after`. Returns since when each spare one is."""
+    """Plan the deletion of machines that have been unneeded for `remove_after`.
+
+    Return the new `Memory.spare_since`.
+    """
     rest = Remainder(state, known.cpu_use, now_s)
     if rest.is_full:
         return {}
@@ -306,9 +321,9 @@ def _shrink(state: State, known: Known, pools: list[_Pool], memory: Memory, now_
 
 
 def _candidates(state: State, pools: list[_Pool], memory: Memory) -> Iterator[tuple[_Pool, CloudMachine, Node]]:
-    """The ready machines: first those that have been spare for long, then the dearest, then the emptiest.
+    """Return the ready machines in order of removal: longest unneeded, then most expensive, then emptiest.
 
-    The same ones stay first, or none would be spare for long enough.
+    The order must be stable across plans, or no machine would stay unneeded for long enough.
     """
     found = []
     for pool in pools:

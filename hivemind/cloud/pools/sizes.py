@@ -1,4 +1,7 @@
-"""The nodes that machines become, before they have joined. Pure."""
+"""Predict the capacity of nodes whose cloud machines have not joined yet, for node pool planning.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +17,21 @@ from consensus.model.node_pool import NodePool
 from consensus.store.state import State
 
 Types = Mapping[tuple[str, str], InstanceType]
-"""What providers offer, by provider and name of the type."""
+"""Maps (provider name, instance type name) to the instance type."""
 _KERNEL_BYTES = 64 << 20
 _USABLE = 0.95
-"""Firmware and kernel keep some of a machine's memory: 3 to 7 % at the five providers. A task that fits only on paper
-would make the pool create machines in vain."""
+"""The fraction of a machine's nominal memory that counts as usable.
+
+Firmware and the kernel take 3 to 7 % at the five providers. Without this margin, a task that fits only nominally would
+make the pool create useless machines.
+"""
 
 
 def facts_of(state: State, provider: str, instance_type: str, types: Types) -> NodeFacts | None:
-    """Those of a node on such a machine, or of the last one, or what the provider says. None if it says nothing."""
+    """Estimate the node facts, such as CPU and memory, of an instance type. Return None if they are unknown.
+
+    The sources, in order: an existing node of this type, a pool's record of an earlier node, and the provider's data.
+    """
     for _, machine in sorted(state.cloud_machines.items()):
         if (machine.spec.provider, machine.spec.instance_type) == (provider, instance_type):
             node = state.nodes.get(machine.node_id)
@@ -48,7 +57,7 @@ def facts_of(state: State, provider: str, instance_type: str, types: Types) -> N
 
 
 def plain(facts: NodeFacts) -> NodeFacts:
-    """What all machines of a type have in common."""
+    """Return `facts` without the node-specific fields, leaving what all machines of a type share."""
     return replace(
         facts,
         address="",
@@ -64,7 +73,7 @@ def plain(facts: NodeFacts) -> NodeFacts:
 
 
 def new_node(state: State, machine: CloudMachine, types: Types) -> Node | None:
-    """The node that `machine` will be. None if its size is unknown."""
+    """Return a simulated node for `machine`, or None if its capacity is unknown."""
     facts = facts_of(state, machine.spec.provider, machine.spec.instance_type, types)
     if facts is None:
         return None
@@ -75,13 +84,13 @@ def new_node(state: State, machine: CloudMachine, types: Types) -> Node | None:
         status_since_s=machine.created_at_s,
         joined_at_s=machine.created_at_s,
         labels=machine.node_labels,
-        # Any value: only whether it has one matters before it is there.
+        # A placeholder: the simulation only checks whether the node has a subnet.
         subnet="0.0.0.0/32",
     )
 
 
 def expected(state: State, types: Types) -> Iterator[Node]:
-    """The nodes of machines that have not joined yet."""
+    """Yield simulated nodes for the machines that have not joined yet."""
     for _, machine in sorted(state.cloud_machines.items()):
         if machine.counts and machine.joining is not None and not machine.node_id:
             node = new_node(state, machine, types)
@@ -90,7 +99,10 @@ def expected(state: State, types: Types) -> Iterator[Node]:
 
 
 def further(state: State, pool: NodePool, types: Types, first: int, count: int) -> list[Node]:
-    """The nodes of `count` new machines, numbered from `first`. Empty if their size is unknown."""
+    """Return simulated nodes for `count` additional machines of `pool`, numbered from `first`.
+
+    The list is empty if their capacity is unknown.
+    """
     machines = [
         CloudMachine(
             name=f"{pool.name}-{number}", spec=pool.machine_spec, operation="", created_at_s=0.0, pool=pool.name

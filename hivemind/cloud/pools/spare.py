@@ -1,4 +1,7 @@
-"""Which nodes the cluster can do without. Pure."""
+"""Node pool scale-down: decide which nodes can be removed without losing data, capacity or quorum.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +29,17 @@ from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_fr
 from runtime.registry.collection import sole_copies
 
 MOST_CPU = 0.8
-"""The share of the remaining nodes' CPU that all containers may use now. Those that request nothing fit anywhere."""
+"""The maximum CPU utilisation that the remaining nodes may have after a removal, based on current usage.
+
+This check is needed because containers that reserve no CPU fit anywhere.
+"""
 
 
 def data_on(state: State, node_id: str, leaving: Collection[str] = (), moving: Collection[str] = ()) -> str:
-    """What would be lost with the disk of a node, also of one that has left, in words; "" if nothing would.
+    """Describe the data that would be lost with a node's disk, or return "" if there is none.
 
-    `leaving`: the ids of the nodes that go before it. `moving`: the volumes that its drain takes elsewhere.
+    This also works for a node that has left. `leaving` lists the IDs of nodes that are removed before it. `moving`
+    lists the volumes that its drain moves elsewhere.
     """
     if volumes := volumes_on(state, node_id, moving):
         return volumes
@@ -40,7 +47,10 @@ def data_on(state: State, node_id: str, leaving: Collection[str] = (), moving: C
 
 
 def volumes_on(state: State, node_id: str, moving: Collection[str] = ()) -> str:
-    """The part of `data_on` that a node cannot hand over to others when it leaves."""
+    """Describe the volume data that would be lost with a node's disk, or return "" if there is none.
+
+    Unlike `data_on`, this ignores images, which a node hands over to other nodes when it leaves.
+    """
     bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
     # The volume of a global app has data on each node.
     copies = (copy for copy in state.live_copies.values() if copy.node_id == node_id and copy.status == "present")
@@ -55,9 +65,9 @@ def volumes_on(state: State, node_id: str, moving: Collection[str] = ()) -> str:
 
 
 def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
-    """What would be lost with the node, or why a user wants to keep it; "" if it may go.
+    """Return why a node must not be removed, such as maintenance or data loss, or "" if it may be.
 
-    `leaving`: the ids of the nodes that go before it.
+    `leaving` lists the IDs of nodes that are removed before it.
     """
     if node.maintenance and not node.draining:
         return "its node is in maintenance"
@@ -71,12 +81,12 @@ def why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
 
 
 def _list_groups(state: State, node_id: str) -> list[VolumeGroup]:
-    """The groups of volumes that the node writes, or of which it has a mirror."""
+    """Return the volume groups for which the node is the writer or a mirror."""
     return [group for _, group in sorted(state.volume_groups.items()) if node_id in (group.writer, *group.mirror_ids)]
 
 
 def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
-    """Why the group cannot do without one of its nodes; "" if its copies are complete, and one can be replaced."""
+    """Return why a volume group cannot lose a node, or "" if its copies are current and one can be replaced."""
     name, members = group.volumes[0], (group.writer, *group.mirror_ids)
     is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
     if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
@@ -87,7 +97,7 @@ def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) ->
 
 
 def is_working(state: State, node_id: str) -> bool:
-    """Whether a job or a pipeline runs there, which would have to begin again."""
+    """Return whether the node is running a job or a pipeline, which would have to start over."""
     return any(task.run and not task.is_ended_attempt for task in state.list_node_tasks(node_id)) or any(
         run.node_id == node_id and not run.status.ended for run in state.pipeline_runs.values()
     )
@@ -99,7 +109,10 @@ def _is_ready(state: State, node_id: str) -> bool:
 
 
 def keeps_majority(state: State, voters: Collection[str], leaving: Collection[str]) -> bool:
-    """Whether the voters that stay are a majority, and ready. A single voter gives its vote to another node first."""
+    """Return whether the ready voters that remain are still a majority.
+
+    A single voter hands over its vote first, so then any other ready node is enough.
+    """
     stay = [voter for voter in voters if voter not in leaving and _is_ready(state, voter)]
     if len(voters) <= 1:
         return any(_is_ready(state, node_id) for node_id in state.nodes if node_id not in leaving)
@@ -107,9 +120,9 @@ def keeps_majority(state: State, voters: Collection[str], leaving: Collection[st
 
 
 class Remainder:
-    """The cluster without the nodes that leave, whose tasks have moved to the others.
+    """A simulation of the cluster after some nodes are removed and their tasks are rescheduled.
 
-    `cpu_use`: the used share of each node's CPU, by node id.
+    `cpu_use` is each node's CPU utilisation as a fraction, by node ID.
     """
 
     def __init__(self, state: State, cpu_use: Mapping[str, float], now_s: float) -> None:
@@ -118,11 +131,11 @@ class Remainder:
         self._cache = ReservedCache()
         self._used_cores = sum(_cores(state, node_id) * use for node_id, use in cpu_use.items())
         self.leaving: list[str] = []
-        # Drains that are under way need their room first.
+        # Drains that are already in progress get the free capacity first.
         self.is_full = not all(self.try_remove_node(node.id) for node in _sorted(state) if node.draining)
 
     def try_remove_node(self, node_id: str) -> bool:
-        """Take the node away if the others have room for its tasks. Returns whether they have."""
+        """Remove the node from the simulation if its tasks fit on the other nodes. Return whether they do."""
         draft = Draft(
             self._state, index=0, time_s=self._now_s, command_id=CommandId("node pools", len(self.leaving) + 1)
         )
@@ -145,7 +158,7 @@ class Remainder:
 
 
 def _is_held(draft: Draft, node_id: str) -> bool:
-    """Whether a drain would leave a task on the node, to keep enough replicas of its app available."""
+    """Return whether an app's `min_available` would keep a task from being drained off the node."""
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     state = draft.state
     for task in state.list_node_tasks(node_id):
@@ -160,7 +173,10 @@ def _is_held(draft: Draft, node_id: str) -> bool:
 
 
 def _move_groups(draft: Draft, node_id: str) -> bool:
-    """Give the node's part in each group to other nodes, as its drain would. Returns whether all find one."""
+    """Simulate moving the node's writer and mirror roles to other nodes.
+
+    Return whether every role finds a node.
+    """
     for group in _list_groups(draft.state, node_id):
         state = draft.state
         hosts, writer = Layout(state).make_hosts(group.volumes), group.writer

@@ -1,7 +1,7 @@
-"""What the failed machines of a pool mean for the next ones. Pure.
+"""Compute a node pool's backoff after failed machines. Does no I/O.
 
-A machine fails if the provider refuses it, if it never joins, or if its node stays lost. Failures count until a later
-machine of the pool works, until the pool is changed, or for a day (`Pace.remember_s`).
+A machine fails if the provider rejects it, if it never joins, or if its node stays lost. A failure counts until a later
+machine of the pool works, the pool is changed, or a day has passed (`Pace.remember_s`).
 """
 
 from __future__ import annotations
@@ -16,22 +16,29 @@ from consensus.store.state import State
 FIRST_PAUSE_S = 60.0
 LAST_PAUSE_S = 3600.0
 MOST_TRIES = 5
-"""How often machines may be created that then do not work. Refused ones cost nothing, and do not count."""
+"""The maximum number of attempts that create machines which then fail.
+
+Rejected requests are free and do not count.
+"""
 JOINED_S = 60.0
-"""A node that is ready for this time proves that machines join."""
+"""How long a new node must be ready to prove that the pool's machines can join."""
 GIVE_UP_S = 600.0
-"""How long a node is lost before its machine is replaced, and how long one must be ready to prove that they last."""
+"""How long a node may be lost before its machine is replaced.
+
+It is also how long a new node must be ready to prove that the pool's machines stay up.
+"""
 
 
 class Trials(Struct, frozen=True, kw_only=True):
-    """The outcome of a pool's recent attempts to create machines.
+    """A pool's backoff state, derived from its recent attempts to create machines.
 
     Attributes:
-        next_at_s: when the next machine may be created; infinity for not before some failures are forgotten.
-        message: the last failure; "" without failures.
-        then: when the pool tries again, in words.
-        one_at_a_time: whether the next machine must join before further ones are created.
-        overcome: the failed machines that later ones have proved to be exceptions.
+        next_at_s: the Unix time at which the next machine may be created. Infinity means not until some failures
+            expire.
+        message: a description of the last failure, or "" if there is none.
+        then: a description of when the pool will retry.
+        one_at_a_time: whether the next machine must join before more are created.
+        overcome: the names of failed machines that no longer count, because a later machine worked.
     """
 
     next_at_s: float = 0.0
@@ -42,7 +49,7 @@ class Trials(Struct, frozen=True, kw_only=True):
 
 
 def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
-    """`machines`: all of the pool."""
+    """Compute the backoff state from `machines`, which must be all machines of the pool."""
     failed = [each for each in machines if each.failed or each.phase is MachinePhase.FAILED]
     overcome = [each for each in failed if any(_disproves(state, other, each, now_s) for other in machines)]
     counted = [each for each in failed if each not in overcome]
@@ -50,7 +57,7 @@ def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
     if not counted:
         return Trials(overcome=forgettable)
     last = max(counted, key=lambda each: (each.phase_since_s, each.name))
-    # Machines that were ordered together are one try.
+    # Machines that were requested together count as one attempt.
     tries = len({each.created_at_s for each in counted})
     in_vain = len({each.created_at_s for each in counted if each.instance_id})
     if in_vain >= MOST_TRIES:
@@ -71,7 +78,7 @@ def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
 
 
 def _disproves(state: State, machine: CloudMachine, failed: CloudMachine, now_s: float) -> bool:
-    """Whether `machine` shows that what made `failed` fail is over."""
+    """Return whether `machine` is newer than `failed` and has been ready long enough to clear that failure."""
     node = state.nodes.get(machine.node_id)
     if not machine.counts or machine.created_at_s <= failed.created_at_s or node is None:
         return False

@@ -1,11 +1,12 @@
-"""Determines for `hivemind doctor` which of a node's packets this machine's firewall drops.
+"""The firewall check of `hivemind doctor`: find which of a node's packets this machine's firewall drops.
 
-A firewall's policy and the ports in its rules say little: firewalld accepts by policy and rejects in its last rule, and
-any rule may apply only to a zone, a link or some senders. So the packets are traced through the rules.
+A firewall's default policy and the ports in its rules reveal little. For example, firewalld has an accept policy but
+rejects in its last rule, and any rule may apply only to one zone, interface or set of senders. The check therefore
+simulates packets passing through the rules.
 
-rules     pure: chains and rules as values, and the fate of a packet in them
-nftables  pure: reads them from `nft --json list ruleset`
-iptables  pure: reads them from iptables-save
-findings  pure: the packets of a node, what happens to them, and the commands that let them pass
-reading   runs these programs, and looks at the machine's links
+rules.py     a model of chains and rules, and the simulation of a packet in them
+nftables.py  parses the output of `nft --json list ruleset`
+iptables.py  parses the output of iptables-save
+findings.py  tests the packets that a node needs, and suggests commands that allow them
+reading.py   runs these programs and inspects the machine's interfaces; the only module that does I/O
 """

@@ -1,4 +1,7 @@
-"""Judges a firewall by the packets that a node must receive, and names the commands that let them pass. Pure."""
+"""Test a firewall against the packets that a node must receive, and suggest commands to allow them.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -14,22 +17,22 @@ from hivemind.machine.firewall.rules import Network, Obstacle, Packet, Table, fi
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT
 
 _MAX_SENDERS = 64
-"""How many of the addresses in rules are tried as senders. Lists of a country's networks have thousands."""
+"""The maximum number of addresses from the rules to try as senders. Per-country lists have thousands."""
 _ZONE = re.compile(r"(?:filter_)?IN_(?!policy_)(.+)")
-"""firewalld's chain for the packets that reach this machine in a zone, with either of its back ends."""
+"""Matches the input chain of a firewalld zone, with either of firewalld's back ends."""
 _ANY_PORT = 8080
 _FOR_EACH = "for the ADDRESS of each of them, if there are any:"
 
 
 class Door(Struct, frozen=True, kw_only=True):
-    """Ports at which other machines connect to this one.
+    """A group of ports on this machine that other machines need to reach.
 
     Attributes:
-        users: who connects, for messages.
-        address: this machine's address on `link`.
-        senders: their addresses; empty if they are not known.
-        is_public: whether everybody may connect. Other doors are opened for one address at a time.
-        if_closed: the level of the finding if the packets are dropped.
+        users: a description of who connects, for messages.
+        address: this machine's address on the interface `link`.
+        senders: the addresses of the machines that connect, or empty if they are unknown.
+        is_public: whether anyone may connect. Otherwise the suggested rules allow one address at a time.
+        if_closed: the severity of the finding if the packets are dropped.
     """
 
     users: str
@@ -42,14 +45,14 @@ class Door(Struct, frozen=True, kw_only=True):
 
 
 class OverlayPaths(Struct, frozen=True):
-    """The overlay's address ranges, and the link by which packets from containers of other nodes arrive."""
+    """The overlay network's address ranges, and the interface on which other nodes' container traffic arrives."""
 
     ranges: tuple[Network, ...]
     link: str
 
 
 def judge(tables: Sequence[Table], doors: Sequence[Door], overlay: OverlayPaths | None) -> list[Finding]:
-    """Return a finding for each door that is not certainly open, and one for all that are."""
+    """Return a finding for each port group that is or may be blocked, and a single one for all that are open."""
     internal = () if overlay is None else overlay.ranges
     by_door = [(door, list(_judge_door(tables, door, internal))) for door in doors]
     found = [finding for _, findings in by_door for finding in findings]
@@ -89,7 +92,7 @@ def _judge_door(tables: Sequence[Table], door: Door, internal: Sequence[Network]
 def _find_admitted(
     tables: Sequence[Table], packet: Packet, obstacles: Sequence[Obstacle], internal: Sequence[Network]
 ) -> list[Network]:
-    """Return the other machines that rules name, and from which a stranger's `packet` may pass."""
+    """Return the addresses named in the rules from which `packet` might pass, even if others are dropped."""
     named = dict.fromkeys(
         sender
         for obstacle in obstacles
@@ -105,7 +108,8 @@ def _find_admitted(
 
 
 def _judge_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterator[Finding]:
-    # The daemon adds rules for these packets to iptables. It cannot overrule other tables.
+    # Check only native nftables tables. The daemon adds iptables rules for these packets, but cannot override other
+    # tables.
     others = [table for table in tables if table.program == "nft"]
     traced = [
         (purpose, range_, obstacle)
@@ -139,7 +143,7 @@ def _name_firewall(obstacle: Obstacle) -> str:
     table = obstacle.table
     if table.name == "firewalld" or "INPUT_ZONES" in obstacle.visited:
         return "firewalld"
-    # A disabled ufw leaves its first chains behind.
+    # Check ufw's user chains, because a disabled ufw leaves its top-level chains behind.
     if {"ufw-user-input", "ufw6-user-input"}.intersection(obstacle.visited):
         return "ufw"
     return f"the nftables table {table.family} {table.name}" if table.program == "nft" else table.program
@@ -204,7 +208,7 @@ def _trust(dropped: Iterable[tuple[Network, Obstacle]]) -> Iterator[str]:
 
 
 def _quote(commands: Iterable[str]) -> str:
-    """Return the commands as one line for a shell, with what makes them take effect and last."""
+    """Join the commands into one shell line, and add the step that applies or persists them."""
     line = list(dict.fromkeys(commands))
     programs = {command.partition(" ")[0] for command in line}
     if "firewall-cmd" in programs:

@@ -1,6 +1,6 @@
-"""Reads the output of iptables-save (iptables-extensions(8)). Pure.
+"""Parse the output of iptables-save (iptables-extensions(8)) into firewall rules. Does no I/O.
 
-nft lists the rules of iptables-nft, too, but not the arguments of their extensions.
+nft also lists the rules of iptables-nft, but without the arguments of their extensions.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _WORD = re.compile(r'"(?:[^"\\]|\\.)*"|\S+')
 _HOOKS = ("PREROUTING", "INPUT", "FORWARD")
 _ACTIONS = {"ACCEPT": Action.ACCEPT, "DROP": Action.DROP, "REJECT": Action.DROP, "RETURN": Action.RETURN}
 _HANDED_OVER = ("NFQUEUE", "QUEUE", "SYNPROXY", "TARPIT")
-"""Targets that leave the decision to something else. All other extensions, such as LOG, decide nothing."""
+"""Targets that delegate the verdict to another program. Other extensions, such as LOG, give no verdict."""
 _NAMES = {
     "-p": Field.PROTOCOL,
     "-i": Field.LINK,
@@ -38,12 +38,12 @@ _NAMES = {
 _ADDRESSES = {"-s": Field.SOURCE, "-d": Field.DESTINATION}
 _PARAMETERS = ("-m", "--comment", "--limit-burst", "--name", "--mask", "--rsource", "--seconds", "--hitcount")
 _FOR_FIRST_PACKETS = {"--limit": True, "--set": True, "--update": False, "--rcheck": False, "-f": False}
-"""Rate limits and lists of recent senders, as they treat a new sender on a quiet machine; and fragments."""
+"""How rate limit, recent-sender and fragment matches evaluate for a new sender on an idle machine."""
 _FIRST_CLIENT_PORT = 1024
 
 
 def parse(saved: str, program: str) -> list[Table]:
-    """Parse the tables that can drop packets. `program` is the command that changes them, such as ip6tables."""
+    """Parse the tables that can drop packets. `program` is the command that modifies them, such as ip6tables."""
     found = []
     for name, lines in tables(saved).items():
         policies = dict(line[1:].split()[:2] for line in lines if line.startswith(":"))
@@ -85,7 +85,7 @@ def _parse_conditions(words: Sequence[str]) -> Iterator[Condition]:
 
 
 def _parse_condition(option: str, arguments: Sequence[str], *, is_negated: bool) -> Condition:
-    """Raises ValueError or IndexError if the option is not understood."""
+    """Parse one match option of a rule. Raises ValueError or IndexError if it is not supported."""
     if option in _FOR_FIRST_PACKETS:
         return _FOR_FIRST_PACKETS[option] != is_negated
     values = arguments[0].split(",")

@@ -1,4 +1,4 @@
-"""Reads the output of `nft --json list ruleset` (libnftables-json(5)). Pure."""
+"""Parse the output of `nft --json list ruleset` (libnftables-json(5)) into firewall rules. Does no I/O."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from hivemind.machine.firewall.rules import (
 
 _ACTIONS = {action.name.lower(): action for action in Action} | {"reject": Action.DROP}
 _PASSIVE = ("counter", "log", "mangle", "set", "notrack", "continue", "flow", "ct helper")
-"""Statements that neither test a packet nor decide about it."""
+"""Statements that neither test a packet nor give a verdict."""
 _HANDED_OVER = ("queue", "synproxy")
 _FIELDS = {
     "meta nfproto": Field.VERSION,
@@ -51,16 +51,19 @@ _REJECTED = {
     "icmpv6": Match(Field.VERSION, ("ipv6",)),
     "tcp reset": Match(Field.PROTOCOL, ("tcp",)),
 }
-"""The condition that each kind of rejection implies, and that nft therefore does not list."""
+"""The condition that each kind of reject implies, which nft therefore omits from its listing."""
 _VERSIONS = {"ip": "ipv4", "ip6": "ipv6"}
 _PROTOCOLS = ("tcp", "udp", "icmp", "icmpv6", "igmp", "sctp", "dccp", "udplite", "esp", "ah")
 
 _Sets = Mapping[str, Sequence[Any]]
-"""The elements of a table's sets and maps, by their names with the leading @."""
+"""The elements of a table's sets and maps, by name, including the leading @."""
 
 
 def parse(listed: str, known: Collection[tuple[str, str, str]] = ()) -> list[Table]:
-    """Parse a ruleset, without the `known` chains: (family, table, chain). Raises ValueError if it is no JSON."""
+    """Parse a ruleset, skipping the `known` chains, which are given as (family, table, chain).
+
+    Raises ValueError if `listed` is not JSON.
+    """
     objects: dict[tuple[str, str], dict[str, list[Any]]] = defaultdict(lambda: defaultdict(list))
     for item in json.loads(listed)["nftables"]:
         for kind, each in item.items():
@@ -90,7 +93,7 @@ def _parse_rule(statements: Sequence[Any], sets: _Sets) -> Iterator[Rule]:
     """Yield a rule for each verdict: none for a rule that only counts, several for a verdict map."""
     conditions: list[Condition] = []
     for statement in statements:
-        # Old versions of nft print the statements that they cannot express as text.
+        # Old versions of nft emit a plain string for a statement that they cannot express in JSON.
         kind, body = next(iter(statement.items())) if isinstance(statement, dict) else (str(statement), {})
         if kind == "reject" and body and body.get("type") in _REJECTED:
             conditions.append(_REJECTED[body["type"]])
@@ -106,7 +109,7 @@ def _parse_rule(statements: Sequence[Any], sets: _Sets) -> Iterator[Rule]:
         elif kind == "limit" and isinstance(body, dict):
             conditions.append(not body.get("inv", False))
         elif kind in _HANDED_OVER or (kind == "xt" and statement is statements[-1]):
-            # An extension of iptables at the end of a rule is its target.
+            # An iptables extension at the end of a rule is the rule's target.
             yield Rule((*conditions, Unknown(f"`{kind}`")), Action.DROP)
             yield Rule((*conditions, Unknown(f"`{kind}`")), Action.ACCEPT)
         elif kind not in _PASSIVE:
@@ -121,7 +124,7 @@ def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
     elif header in _PROTOCOLS:
         yield Match(Field.PROTOCOL, (header,))
     if name.startswith("fib saddr") and match["right"] is False:
-        # The reverse path filter: a real sender has a route.
+        # A reverse path filter. Assume that it passes, because a real sender has a route.
         yield operator == "!="
     elif name in _FIELDS and operator in ("==", "!=", "in"):
         field = _FIELDS[name]
@@ -165,7 +168,10 @@ def _list_elements(value: Any, sets: _Sets) -> Sequence[Any]:
 
 
 def _parse(field: Field, element: Any) -> Iterator[Value]:
-    """Raises ValueError, TypeError or KeyError if the element is not understood."""
+    """Parse a set element or match operand for `field`.
+
+    Raises ValueError, TypeError or KeyError if unsupported.
+    """
     is_address = field in (Field.SOURCE, Field.DESTINATION)
     match element:
         case {"elem": {"val": value}}:

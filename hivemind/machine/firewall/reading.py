@@ -1,4 +1,4 @@
-"""Reads this machine's packet rules and links, to judge its firewall. Changes nothing."""
+"""Read this machine's firewall rules and network interfaces for `hivemind doctor`. Changes nothing."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ _LEGACY_TABLES = {
 
 
 class _Unreadable(Exception):
-    """The rules cannot be read; the text says why."""
+    """The firewall rules cannot be read. The message gives the reason."""
 
 
 def examine(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
-    """Judge the firewall for a node with these settings. Blocks: run it in a thread."""
+    """Check the firewall for a node with these settings. This call blocks, so run it in a thread."""
     try:
         tables = _read_tables()
         address = config.advertise if find_link(config.advertise) else own_address(config.bind)
@@ -53,12 +53,15 @@ def examine(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
 
 
 def find_command(command: str) -> str | None:
-    """Return its path. Users other than root often do not search the folders of administrative commands."""
+    """Return a command's path, also searching the sbin folders, which are often not in a non-root user's PATH."""
     return shutil.which(command, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
 
 
 def _read_tables() -> list[Table]:
-    """Read the rules of nftables, and those of both kinds of iptables: all of them apply. Raises _Unreadable."""
+    """Read the rules of nftables, iptables-nft and iptables-legacy, since all of them apply.
+
+    Raises _Unreadable.
+    """
     if os.geteuid() != 0:
         raise _Unreadable("only root can read the rules")
     listed = _run("nft", "--json", "list", "ruleset")
@@ -73,7 +76,7 @@ def _read_tables() -> list[Table]:
         native = nftables.parse(listed, known)
     except ValueError as error:
         raise _Unreadable(f"the output of nft is not JSON: {error}") from error
-    # The daemon's own tables enforce networks and policies, which are meant to drop packets.
+    # Skip the daemon's own tables, which drop packets on purpose to enforce networks and policies.
     return [table for table in (*modern, *legacy, *native) if not table.name.startswith("hivemind")]
 
 
@@ -91,7 +94,10 @@ def _run(command: str, *arguments: str) -> str:
 
 
 def _find_tunnel(config: DaemonConfig) -> str | None:
-    """Return the tunnel's link. Encryption may have been switched since the settings founded the cluster."""
+    """Return the overlay tunnel's interface, or None if there is no tunnel.
+
+    An existing interface takes precedence over the settings, because encryption may have been changed since bootstrap.
+    """
     if present := [link for _, link in socket.if_nameindex() if link in TUNNEL_PORTS]:
         return present[0]
     if config.overlay_encryption is Encryption.WIREGUARD:
@@ -100,7 +106,10 @@ def _find_tunnel(config: DaemonConfig) -> str | None:
 
 
 def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Iterator[Door]:
-    """Yield the door for other nodes first. `address` is this machine's own, at which their packets arrive."""
+    """Yield the port groups that must be reachable, starting with the ports for other nodes.
+
+    `address` is this machine's address at which other nodes' packets arrive.
+    """
     own, link = parse_network(address), find_link(address) or "lo"
     between: list[Port] = [(config.peer_port, "tcp"), (config.peer_port, "udp")]
     between += [] if tunnel is None else [(TUNNEL_PORTS[tunnel], "udp")]
@@ -115,14 +124,14 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
         link=link,
         address=own,
         senders=tuple(sender for sender in senders if sender.version == own.version),
-        # A single machine works with all of these ports closed, and is safer so.
+        # A single machine works, and is safer, with all of these ports closed.
         if_closed=Level.PROBLEM if others else Level.NOTE,
     )
     yield nodes
     if runs_keepalived(config.data_dir):
         yield replace(nodes, users="other holders of floating addresses", ports=(VRRP,))
     yield replace(nodes, users="clients of the API", ports=((config.api_port, "tcp"),), senders=())
-    # Nodes may talk over a VPN, while visitors come by the default route.
+    # Nodes may communicate over a VPN, while visitors arrive on the default route.
     public, defaults = own_address(config.bind), DomainSettings()
     proxied = _find_proxy_ports()
     yield Door(
@@ -136,7 +145,7 @@ def _list_doors(config: DaemonConfig, address: str, tunnel: str | None) -> Itera
 
 
 def _find_proxy_ports() -> list[int]:
-    """Return the ports at which HAProxy awaits other machines; none while no app has a domain."""
+    """Return the ports on which HAProxy listens for other machines. There are none until an app has a domain."""
     ports = set()
     for connection in psutil.net_connections("tcp"):
         if connection.status != psutil.CONN_LISTEN or not connection.laddr or not connection.pid:
@@ -148,7 +157,10 @@ def _find_proxy_ports() -> list[int]:
 
 
 def _find_ranges(config: DaemonConfig, tables: Sequence[Table]) -> tuple[Network, ...]:
-    """Return the overlay's ranges by the daemon's rules; before its first start, the range that it would found."""
+    """Return the overlay's address ranges from the daemon's firewall rules.
+
+    Before the daemon's first start, return the range that it would choose for a new cluster.
+    """
     in_rules = dict.fromkeys(
         value
         for table in tables

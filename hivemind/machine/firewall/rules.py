@@ -1,6 +1,6 @@
-"""Chains and rules of a packet filter, and what they do with the first packet of a connection. Pure.
+"""A model of packet filter chains and rules, which simulates the first packet of a connection. Does no I/O.
 
-A condition that is not understood may or may not hold. Both cases are followed, and the result is certain only if they
+An unsupported condition may be true or false. The simulation follows both cases, and its result is certain only if they
 agree.
 """
 
@@ -14,7 +14,7 @@ from msgspec import Struct
 
 Network = IPv4Network | IPv6Network
 Value = str | range | Network
-"""A name, which may end with the wildcard `*`; port numbers; or addresses."""
+"""A value that a rule matches: a name, which may end in the wildcard `*`, a port range, or a network."""
 
 
 class Field(enum.Enum):
@@ -35,8 +35,8 @@ class Packet(Struct, frozen=True, kw_only=True):
     """The first packet of a connection.
 
     Attributes:
-        source: None for a stranger, whose address is in no rule.
-        out_link: the link by which it is forwarded; empty if it is for this machine.
+        source: the sender, or None for an arbitrary address that appears in no rule.
+        out_link: the interface that it is forwarded to, or empty if it is addressed to this machine.
     """
 
     protocol: str
@@ -56,7 +56,7 @@ class Match(Struct, frozen=True):
 
 
 class Unknown(Struct, frozen=True):
-    """A condition that cannot be decided. `text` names it for users."""
+    """A condition that cannot be evaluated. `text` describes it for users."""
 
     text: str
 
@@ -65,7 +65,7 @@ Condition = Match | Unknown | bool
 
 
 class Action(enum.Enum):
-    """`DROP` includes rejecting."""
+    """The verdict of a rule. `DROP` also stands for reject."""
 
     ACCEPT = enum.auto()
     DROP = enum.auto()
@@ -75,7 +75,7 @@ class Action(enum.Enum):
 
 
 class Rule(Struct, frozen=True):
-    """`target` is the chain of JUMP and GOTO."""
+    """A firewall rule: `action` applies if all `conditions` hold. `target` is the chain for JUMP and GOTO."""
 
     conditions: tuple[Condition, ...]
     action: Action
@@ -83,7 +83,10 @@ class Rule(Struct, frozen=True):
 
 
 class Entry(Struct, frozen=True):
-    """A chain that the kernel calls at `hook`: prerouting, input or forward. With `link`, only for packets from it."""
+    """A base chain, which the kernel calls at `hook`: prerouting, input or forward.
+
+    If `link` is set, the chain sees only packets from that interface.
+    """
 
     chain: str
     hook: str
@@ -92,11 +95,11 @@ class Entry(Struct, frozen=True):
 
 
 class Table(Struct, frozen=True, kw_only=True):
-    """A table of the packet filter. What one entry drops, no other can accept.
+    """A packet filter table. If one base chain drops a packet, no other can accept it.
 
     Attributes:
         family: ip, ip6, inet or netdev.
-        program: the command that changes it, such as nft or ip6tables.
+        program: the command that modifies the table, such as nft or ip6tables.
     """
 
     name: str
@@ -107,12 +110,12 @@ class Table(Struct, frozen=True, kw_only=True):
 
 
 class Obstacle(Struct, frozen=True):
-    """An entry that drops a packet, or may do so.
+    """A base chain that drops a packet, or might drop it.
 
     Attributes:
-        visited: the chains that the packet passed, in order.
-        doubt: a condition on which its fate depends; empty if it is certainly dropped.
-        senders: the source addresses of the rules that would apply to it if it came from there.
+        visited: the chains that the packet traversed, in order.
+        doubt: an unsupported condition on which the verdict depends, or empty if the packet is certainly dropped.
+        senders: source addresses from the rules for which the verdict might be different.
     """
 
     table: Table
@@ -123,7 +126,7 @@ class Obstacle(Struct, frozen=True):
 
 
 def find_obstacles(tables: Sequence[Table], packet: Packet) -> Iterator[Obstacle]:
-    """Trace `packet` through all tables. It passes if there are no obstacles."""
+    """Trace `packet` through all tables, and yield each base chain that drops it or might drop it."""
     hooks = ("prerouting", "forward" if packet.out_link else "input")
     other_family = "ip6" if packet.destination.version == 4 else "ip"
     for table in tables:
@@ -138,7 +141,7 @@ def find_obstacles(tables: Sequence[Table], packet: Packet) -> Iterator[Obstacle
 
 
 def name_protocol(text: str) -> str:
-    """Return one spelling of an IP protocol. Programs print VRRP's name or number, depending on /etc/protocols."""
+    """Normalise an IP protocol's name. Depending on /etc/protocols, tools print VRRP by name or by number."""
     return {"6": "tcp", "17": "udp", "vrrp": "112"}.get(text, text)
 
 
@@ -148,7 +151,10 @@ def parse_network(text: str) -> Network:
 
 
 class _Trace:
-    """The way of one packet through one table. `ends` has the possible results of each chain that it entered."""
+    """The traversal of one table by one packet.
+
+    `ends` holds the possible verdicts of each chain that it entered.
+    """
 
     def __init__(self, table: Table, packet: Packet) -> None:
         self._table = table
@@ -158,7 +164,7 @@ class _Trace:
         self.senders: list[Network] = []
 
     def follow(self, chain: str) -> set[Action]:
-        """Return which of ACCEPT, DROP and RETURN can end the chain."""
+        """Return the possible verdicts of a chain: any of ACCEPT, DROP and RETURN."""
         if chain in self.ends:
             return self.ends[chain]
         ends = self.ends[chain] = set()

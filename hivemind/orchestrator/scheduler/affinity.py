@@ -19,7 +19,7 @@ from hivemind.orchestrator.scheduler.node_metrics import Coordinate
 HALF_NEAR_S = 0.010
 """The round trip at which nearness is 0.5: within a rack nearness is close to 1, between continents close to 0."""
 MOST_RELATED = 16
-"""Distances are measured only to so many nodes, those with the most related tasks."""
+"""Distances are measured to at most this many nodes: those with the most related tasks."""
 
 
 class AffinityMatch(Struct, frozen=True, kw_only=True):
@@ -28,7 +28,7 @@ class AffinityMatch(Struct, frozen=True, kw_only=True):
     Attributes:
         met: the share of the terms ``key=value`` whose apps have replicas on the node, 0 to 1.
         violated: the share of the terms ``key!=value`` whose apps have replicas on the node, 0 to 1.
-        nearness: how near the replicas of the wanted apps are by round trip, 0 to 1.
+        nearness: how close the replicas of the preferred apps are by round-trip time, 0 to 1.
     """
 
     met: Mapping[str, float] = {}
@@ -36,7 +36,7 @@ class AffinityMatch(Struct, frozen=True, kw_only=True):
     nearness: Mapping[str, float] = {}
 
     def value(self, node_id: str) -> float:
-        """Terms that the node meets less those that it violates, -1 to 1."""
+        """Return the share of terms that the node meets minus the share that it violates, from -1 to 1."""
         return self.met.get(node_id, 0.0) - self.violated.get(node_id, 0.0)
 
 
@@ -61,7 +61,7 @@ def match_affinity(state: State, text: str, coordinates: Mapping[str, Coordinate
 
 
 def _shares(state: State, terms: Sequence[Term]) -> dict[str, float]:
-    """By node id, the share of `terms` whose apps have replicas there."""
+    """Return, by node id, the share of `terms` whose apps have replicas on that node."""
     matches: Counter[str] = Counter()
     for term in terms:
         matches.update(set(_tasks_by_node(state, term)))
@@ -69,7 +69,7 @@ def _shares(state: State, terms: Sequence[Term]) -> dict[str, float]:
 
 
 def _tasks_by_node(state: State, term: Term) -> Counter[str]:
-    """How many replicas of the apps that `term` names each node has."""
+    """Count the replicas of the apps that `term` matches, by node."""
     counts: Counter[str] = Counter()
     for app in state.apps.values():
         if _labels(app).get(term.key) in term.values:
@@ -89,7 +89,7 @@ def _labels(app: App) -> dict[str, str]:
 def _nearness(
     node_ids: Sequence[str], related: Counter[str], coordinates: Mapping[str, Coordinate]
 ) -> dict[str, float]:
-    """Nearness by node id. Nodes without a coordinate get the average of the others."""
+    """Return the nearness by node id. Nodes without a network coordinate get the average of the others."""
     targets = sorted(related.items(), key=lambda item: (-item[1], item[0]))
     targets = [(node_id, count) for node_id, count in targets if node_id in coordinates][:MOST_RELATED]
     total = sum(count for _, count in targets)

@@ -1,12 +1,13 @@
-"""Finds one running replica that would be better on another node, to keep the cluster balanced.
+"""Rebalancing: finds one running replica to move to another node, to keep the cluster balanced.
 
-There are two goals, in this order: spread each app over its zones and nodes, and share the load among the nodes. A move
-improves the first goal, or the second without harm to the first, so moves come to an end and never reverse each other.
+There are two goals, in this order: spread each app over its zones and nodes, and even out the load among the nodes.
+Every move improves the first goal, or improves the second without harming the first. So rebalancing terminates, and
+moves never undo each other.
 
-Load counts as unbalanced by what tasks request, because that changes only when tasks move. But a replica moves only to
-the node where it would be placed now, by the score of a new task. So no replica moves to a node that is busy by gossip,
-and a replica that was just placed stays. With a strategy other than WorstFit, unbalanced load is intended, and only the
-spread of apps is improved.
+Load imbalance is measured by the tasks' resource requests, because those change only when tasks move. However, a
+replica only moves to the node that the scheduler would choose for a new task now. So no replica moves to a node whose
+measured load (reported by gossip) is high, and a replica that was just placed stays where it is. With a scheduling
+strategy other than WorstFit, uneven load is intended, and only the spread of apps is improved.
 """
 
 from __future__ import annotations
@@ -36,15 +37,15 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.score import Scoring
 
 RETRY_AFTER_S = 600.0
-"""How long an app stays as it is after one of its moves has failed."""
+"""How long an app is excluded from rebalancing after one of its moves has failed."""
 FULLEST_NODES = 16
-"""How many nodes, the fullest ones, are searched for a replica that could move to share the load."""
+"""How many of the most heavily reserved nodes are searched for a replica to move when evening out load."""
 _WITHOUT_DAEMON = (NodeStatus.LOST, NodeStatus.RESTARTING)
 _NONE: Map[str, None] = Map()
 
 
 class Relocation(Struct, frozen=True):
-    """A replica that would be better on `node_id`. `reason` is the message to users."""
+    """A proposal to move the replica `task` to the node `node_id`. `reason` is shown to users."""
 
     task: Task
     node_id: str
@@ -52,7 +53,7 @@ class Relocation(Struct, frozen=True):
 
 
 class _Spread(Struct, frozen=True):
-    """The replicas of one app by node id, and by zone: the value of the node label `label`."""
+    """The replica counts of one app per node id and per zone. A zone is a value of the node label `label`."""
 
     label: str
     by_node: Counter[str]
@@ -60,7 +61,10 @@ class _Spread(Struct, frozen=True):
 
 
 class Balancer:
-    """Searches one State. `wall_s` is Unix time, compared with when nodes became ready and when moves failed."""
+    """Searches one version of the cluster state for a replica to move.
+
+    `wall_s` is the current Unix time. It is compared with the times at which nodes became ready and moves failed.
+    """
 
     def __init__(
         self,
@@ -94,10 +98,13 @@ class Balancer:
         return self._wall_s - node.status_since_s >= self._settings.rebalance_settle_s
 
     def next_relocation(self, apps: Iterable[str]) -> Relocation | None:
-        """The next replica to move; None if the cluster is balanced. Only `apps` are checked for their spread."""
+        """Return the next replica to move, or None if the cluster is balanced.
+
+        Only the apps in `apps` are checked for an uneven spread.
+        """
         if len(self._candidates) < 2 or not self._settled:
             return None
-        # Without its daemon, a node may still pass requests on, to the replicas that it knew last.
+        # A node whose daemon is down may still forward requests to the replicas that it last knew about.
         away = (node for node in self._state.nodes.values() if node.status in _WITHOUT_DAEMON)
         if any(node.status is NodeStatus.RESTARTING or not self._is_settled(node) for node in away):
             return None
@@ -131,7 +138,10 @@ class Balancer:
         return Relocation(self._youngest(app, source.node.id), target.node.id, reason)
 
     def _gain(self, spread: _Spread, source: Candidate, target: Candidate) -> tuple[int, int]:
-        """How many replicas the source has more than the target, as (zones, nodes); (0, 0) if a move would not help."""
+        """Return how many more replicas the source has than the target, as (zone difference, node difference).
+
+        Return (0, 0) if a move would not improve the spread.
+        """
         zones = 0
         here, there = self._zone(source, spread.label), self._zone(target, spread.label)
         if here != there:
@@ -160,7 +170,8 @@ class Balancer:
         for candidate in self._targets(app):
             known = best.get(zone := self._zone(candidate, spread.label))
             if known is None or spread.by_node[candidate.node.id] < spread.by_node[known.node.id]:
-                # Removed first, to keep zones in the order of their targets: placing takes the first of equals.
+                # Remove the entry first, so that zones stay in the order of their target nodes: placement breaks ties
+                # by taking the first node.
                 best.pop(zone, None)
                 best[zone] = candidate
         return list(best.values())
@@ -179,7 +190,11 @@ class Balancer:
         return None
 
     def _relocations_from(self, source: Candidate) -> Iterator[tuple[float, str, Relocation]]:
-        """At most one for each app: the booked share of the fuller of the two nodes after it, the task id, itself."""
+        """Yield at most one possible move per app away from the node `source`.
+
+        Each item is a tuple: the reserved fraction of the fuller of the two nodes after the move, the task id, and the
+        move.
+        """
         margin = self._settings.rebalance_threshold / 4
         for name in sorted({task.app for task in self._state.list_node_tasks(source.node.id)}):
             app = self._state.apps.get(name)
@@ -192,7 +207,7 @@ class Balancer:
             if target is None:
                 continue
             after = _booked_with(target, app, 1)
-            # Without the margin, the two nodes could only exchange their loads.
+            # Without the margin, a move might merely swap the loads of the two nodes.
             if after <= source.booked - margin:
                 task = self._youngest(app, source.node.id)
                 reason = f"moved to share the load: {source.booked:.0%} of {source.node.id} was reserved, "
@@ -200,7 +215,10 @@ class Balancer:
                 yield max(after, _booked_with(source, app, -1)), task.id, Relocation(task, target.node.id, reason)
 
     def _emptier_target(self, app: App, spread: _Spread, source: Candidate) -> Candidate | None:
-        """The node where a replica from `source` would be placed now, if it is emptier by more than the threshold."""
+        """Return the node on which a replica from `source` would be placed now.
+
+        Return None unless that node is emptier than `source` by more than the rebalance threshold.
+        """
         affinity, costs = self._affinity(app)
         target = next(
             (candidate for candidate in self._targets(app) if self._keeps_spread(spread, source, candidate)), None
@@ -237,7 +255,11 @@ class Balancer:
         return known
 
     def _is_movable(self, app: App) -> bool:
-        """Whether all replicas serve, nothing changes the app, and a replica and its successor may run together."""
+        """Return whether the app's replicas may be moved.
+
+        All replicas must be serving, no change to the app may be in progress, and a replica must be able to run at the
+        same time as its replacement.
+        """
         state, spec = self._state, app.spec
         fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports or spec.device_needs)
         if not spec.rebalance or fixed or app.name in state.changing_apps or is_reached_at_own_nodes(state, app):
@@ -247,7 +269,7 @@ class Balancer:
         tasks = self._wanted(app)
         if app.name in state.app_volumes and any(list_anonymous_mounts(state, task) for task in tasks):
             return False
-        # Nothing would tell when the successor of the only replica can take its requests.
+        # With a single replica and no health check, there is no way to know when the replacement is ready for requests.
         if len(tasks) == 1 and tasks[0].status.health is Health.NONE:
             return False
         return len(tasks) == spec.replicas and all(
@@ -267,7 +289,7 @@ class Balancer:
         return [task for task in map(self._state.tasks.__getitem__, ids) if task.wanted]
 
     def _targets(self, app: App) -> list[Candidate]:
-        """The nodes that fit one more replica of `app`, the best first. The spread of the app is not considered."""
+        """Return the nodes that can run one more replica of `app`, best first, ignoring the app's spread."""
         demand = Demand.of(
             self._state.apply_defaults(app.spec),
             self._list_local_volumes(app),
@@ -320,7 +342,7 @@ class Balancer:
 
 
 def _cost(candidate: Candidate, affinity_costs: Mapping[str, float]) -> float:
-    """The negated score, as in placing."""
+    """Return the node's cost (its negated score), computed the same way as for placement."""
     return candidate.rank[0] + affinity_costs.get(candidate.node.id, 0.0)
 
 
@@ -329,7 +351,7 @@ def _zone_of(node: Node, label: str) -> str:
 
 
 def _booked_with(candidate: Candidate, app: App, replicas: int) -> float:
-    """The booked share of the node with `replicas` more replicas of `app`, or fewer if negative."""
+    """Return the node's reserved fraction after adding `replicas` replicas of `app` (removing, if negative)."""
     resources = app.spec.all_resources
     nominal = candidate.nominal_millis + replicas * (millis(resources.cpu) or NOMINAL_MILLIS)
     cpu = nominal / candidate.cpu_millis_max if candidate.cpu_millis_max else 0.0

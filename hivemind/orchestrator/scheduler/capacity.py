@@ -1,4 +1,8 @@
-"""How much of each node is reserved: the sum of its tasks' requests, against capacity times the overcommit ratio."""
+"""Tracks how much CPU and memory is reserved on each node, for the scheduler.
+
+The reserved amount is the sum of the resource requests of the node's tasks. Its limit is the node's capacity times the
+overcommit ratio.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +22,11 @@ from runtime.supervision.containment import contain
 _NONE: Map[str, None] = Map()
 _NO_PORTS: frozenset[HostPort] = frozenset()
 NOMINAL_MILLIS = 100
-"""CPU that a task without a CPU request counts for when nodes are compared, though not when filters check for room.
-Kubernetes' figure (`DefaultMilliCPURequest`): without it, a node full of such tasks would look empty."""
+"""The CPU, in millicores, assumed for a task without a CPU request when nodes are ranked.
+
+It is not counted when filters check for free capacity. The value is Kubernetes' `DefaultMilliCPURequest`. Without it, a
+node full of such tasks would look empty.
+"""
 
 
 class Reserved(Struct, frozen=True):
@@ -34,7 +41,7 @@ class Reserved(Struct, frozen=True):
     nominal_millis: int = 0
 
     def without(self, resources: Resources) -> Reserved:
-        """The sum without one task that requests `resources`."""
+        """Return these totals minus one task that requests `resources`."""
         own_millis = millis(resources.cpu)
         return Reserved(
             self.cpu_millis - own_millis,
@@ -51,11 +58,11 @@ class _NodeSum:
         self.task_ids = _NONE
         self.reserved = Reserved()
         self._requests: dict[str, tuple[int, int]] = {}
-        """CPU in thousandths of a core, and bytes of memory."""
+        """The requests by task id, as (CPU in millicores, memory in bytes)."""
         self._unread: set[str] = set()
 
     def update(self, state: State, task_ids: Map[str, None]) -> None:
-        """Read the tasks that are new, and those that could not be read before."""
+        """Update the totals for added and removed tasks, and retry tasks whose requests could not be read."""
         cpu_millis, memory_bytes, _, nominal_millis = astuple(self.reserved)
         changed, self._unread = self._unread.union(task_ids.diff(self.task_ids)), set()
         for task_id in changed:
@@ -75,15 +82,19 @@ class _NodeSum:
             resources = state.resolve_spec(state.tasks[task_id]).all_resources
             return millis(resources.cpu), resources.memory_bytes
         except Exception as error:
-            # A task whose requests cannot be read counts as one without requests, or no other could be placed.
+            # Count a task whose requests cannot be read as requesting nothing. Otherwise it would block the placement
+            # of all other tasks.
             contain(f"app {state.tasks[task_id].app}", error)
             self._unread.add(task_id)
             return 0, 0
 
 
 class ReservedCache:
-    """The sums of the last plan. Only tasks that have come or gone since are counted, because the requests of a task
-    change only with the defaults of its tenant."""
+    """Caches each node's reserved resources between scheduling passes.
+
+    Only tasks that were added or removed since the last pass are counted, because a task's requests change only when
+    its tenant's defaults change.
+    """
 
     def __init__(self) -> None:
         self._known: dict[str, _NodeSum] = {}
@@ -95,14 +106,14 @@ class ReservedCache:
         task_ids = state.task_ids_by_node.get(node_id, _NONE)
         known = self._known.get(node_id)
         if known is None or known.task_ids is not task_ids:
-            # An error in the middle of an update must not leave half a sum behind.
+            # Remove the entry while updating it, so that an error cannot leave a partial sum in the cache.
             known = self._known.pop(node_id, None) or _NodeSum()
             known.update(state, task_ids)
             self._known[node_id] = known
         return known.reserved
 
     def uncounted(self, state: State) -> int:
-        """How many tasks the next plan has to count."""
+        """Return how many tasks the next scheduling pass has to count because the cache does not cover them."""
         known = self._known if state.tenants is self._tenants else {}
         return sum(
             len(task_ids.diff(known[node_id].task_ids) if node_id in known else task_ids)
@@ -116,7 +127,7 @@ class ReservedCache:
 
 
 def millis(cpu: float) -> int:
-    """Cores in thousandths."""
+    """Convert CPU cores to millicores (thousandths of a core)."""
     return round(cpu * 1000)
 
 
@@ -125,13 +136,13 @@ def _no_cost(candidate: Candidate) -> float:
 
 
 class Candidate:
-    """One node while a batch of tasks is placed: its capacity, and what is reserved so far.
+    """A node being considered for a batch of tasks, with its capacity and the resources reserved so far.
 
     Attributes:
-        booked: the reserved share of its scarcest resource; only grows while a batch is placed.
-        busy: the used share of its scarcest resource, by gossip.
-        bound_ports: the ports that tasks with the node's network have there.
-        held_devices: the units of its devices that tasks hold.
+        booked: the reserved fraction of its scarcest resource; it only grows while a batch is placed.
+        busy: the measured usage of its scarcest resource, as a fraction, reported by gossip.
+        bound_ports: the ports bound on the node by tasks that use host networking.
+        held_devices: the device units on the node that are allocated to tasks.
         rank: the sort key of nodes, lowest first: cost (from `booked` and `busy`), number of tasks, id.
     """
 
@@ -184,7 +195,7 @@ class Candidate:
         self._update_rank()
 
     def without(self, cpu_millis: int, memory_bytes: int) -> Candidate:
-        """A copy with one task less."""
+        """Return a copy of this candidate minus one task with the given requests."""
         fewer = copy(self)
         fewer.cpu_millis -= cpu_millis
         fewer.nominal_millis -= cpu_millis or NOMINAL_MILLIS

@@ -1,4 +1,7 @@
-"""What a task requires of its node. Tasks with equal demands are placed alike, whatever their app."""
+"""A task's scheduling requirements, called its demand: resources, affinities, ports, volumes and so on.
+
+Tasks with equal demands are placed in the same way, whichever app they belong to.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +25,13 @@ from consensus.store.state import State
 
 
 class Guard(Struct, frozen=True):
-    """What keeps a task off the nodes without the overlay.
+    """A network restriction (guard) that keeps a task off nodes without the overlay network to enforce it.
 
     Attributes:
-        name: the guard, in words for messages.
-        namespace: the namespace that a node's label must name to run the task unguarded; "" if no label allows it.
-        bypass: the setting against which the overlay would not help, or "".
+        name: a description of the restriction, for messages.
+        namespace: the namespace that a node's label must list for the task to run there without enforcement; "" if no
+            label can allow that.
+        bypass: the app setting that would bypass the restriction even with the overlay, or "".
     """
 
     name: str
@@ -36,23 +40,30 @@ class Guard(Struct, frozen=True):
 
 
 def find_guard(state: State, owner: str, spec: AppSpec) -> Guard | None:
-    """`Demand.guard` for the tasks of `owner` that have `spec`."""
+    """Return the network restriction that limits where the tasks of `owner` with `spec` may run, if any.
+
+    The result is used as `Demand.guard`.
+    """
     name = name_required_guard(state, owner, spec)
     namespace = spec.namespace if state.feature_level >= GUARDED_PLACEMENT else ""
     return Guard(name, namespace, name_bypass(state, spec)) if name else None
 
 
 class PoolNeed(Struct, frozen=True):
-    """A volume whose first data must go to a storage pool. `problems`: the ids of the nodes without one, and why."""
+    """The requirement that a new volume be created in a storage pool.
+
+    `problems` lists the nodes that cannot provide a pool, as (node id, reason).
+    """
 
     volume: str
     problems: tuple[tuple[str, str], ...]
 
 
 def find_pool_need(state: State, volumes: Collection[str], coming: Collection[str] = ()) -> PoolNeed | None:
-    """`Demand.pool` for a task that mounts `volumes`, of which `coming` are yet to be created, in a pool.
+    """Return the storage pool requirement (`Demand.pool`) of a task that mounts `volumes`, if any.
 
-    A node that has the data already is never rejected, and the cluster's defaults keep no task from a node.
+    `coming` are the volumes among them that have yet to be created in a pool. A node that already has the data is never
+    rejected, and cluster-wide defaults never exclude a node.
     """
     policies = (state.volume_policies.get(name) for name in sorted(volumes))
     new = [each.volume for each in policies if each and each.needs_pool and state.volumes[each.volume].node_id is None]
@@ -73,27 +84,32 @@ def find_pool_need(state: State, volumes: Collection[str], coming: Collection[st
 
 
 class Demand(Struct, frozen=True):
-    """Requirements and preferences of a task.
+    """The scheduling requirements and preferences of a task.
 
     Attributes:
         cpu: requested cores.
         cpu_limit: the limit in cores; 0 for none. `memory_limit_bytes` likewise.
-        node_affinity: as the user wrote it.
+        node_affinity: the node affinity expression, as the user wrote it.
         volumes: the named local volumes that the task mounts.
-        service_affinity: as the user wrote it.
+        service_affinity: the service affinity expression, as the user wrote it.
         spread: the node label over whose values the app's replicas are spread.
-        architectures: those that all images have, of which the node must run one; empty if they are unknown.
-        host_ports: the published ports that another program occupies on some node.
-        host_paths: the paths of the node that the task mounts; `volume_paths`: those of its volumes.
-        foreign_volume: a volume that has the name of the replica's own one, but was not made for the app.
-        bound_ports: the ports that the task itself takes on its node.
-        devices: the GPUs and CDI devices that its containers ask for.
-        process_lacks: the settings that the process engine does not have.
-        tenant: the tenant that the node belongs to, as of `State.find_node_tenant`.
-        guard: the guard that a node without the overlay would not enforce; None if the task may run there.
-        restricted: whether networks, its tenant or a policy restrict the task, so that broken packet rules expose it.
-        confined_to: the namespace that a node with the process engine must trust; "" if it need not.
-        pool: None if no node is ruled out for its lack of a storage pool.
+        architectures: the CPU architectures that all of the task's images support; the node must run one of them. Empty
+            if unknown.
+        host_ports: the task's published ports that another program occupies on some node.
+        host_paths: the host paths that the task mounts; `volume_paths`: the host paths of its volumes.
+        foreign_volume: an existing volume that has the name of the replica's own volume, but was not created for the
+            app.
+        bound_ports: the ports that the task itself binds on its node.
+        devices: the GPUs and CDI devices that its containers request.
+        process_lacks: the task's settings that the process engine (which runs plain processes instead of containers)
+            does not support.
+        tenant: the tenant that the node must belong to, from `State.find_node_tenant`.
+        guard: the network restriction that a node without the overlay network would not enforce; None if the task may
+            run on such a node.
+        restricted: whether networks, its tenant or a policy restrict the task's traffic, so that broken firewall rules
+            would expose it.
+        confined_to: the namespace that a node with the process engine must trust; "" if no trust is required.
+        pool: the storage pool requirement; None if no node is excluded for lacking a pool.
     """
 
     cpu: float = 0.0
@@ -120,8 +136,10 @@ class Demand(Struct, frozen=True):
     pool: PoolNeed | None = None
 
     def hopeful(self) -> Demand:
-        """The same, but nodes that have not looked for a path yet are taken to have it: they only look for the paths of
-        existing apps."""
+        """Return a copy that assumes a host path exists on nodes that have not checked for it yet.
+
+        Nodes only check the paths of apps that already exist.
+        """
         if not self.host_paths:
             return self
         return replace(self, host_paths=frozenset(), volume_paths=self.host_paths | self.volume_paths)
@@ -139,7 +157,7 @@ class Demand(Struct, frozen=True):
         restricted: bool = False,
         confined: bool = False,
     ) -> Demand:
-        """The demand of a task with `spec`.
+        """Build the demand of a task with `spec`.
 
         Args:
             architecture: the image's, if a node found that it cannot run the image; this overrides the registry's data.
@@ -170,12 +188,15 @@ class Demand(Struct, frozen=True):
 
 
 def _architectures(spec: AppSpec) -> tuple[str, ...]:
-    """The architectures of the main image that the other images have, too. If there are none, the node says so."""
+    """Return the main image's architectures that the side containers' images also support.
+
+    If there are none, return all of the main image's architectures; the node then reports the mismatch.
+    """
     known = [side.image_architectures for side in spec.side_containers if side.image_architectures]
     common = [name for name in spec.image_architectures if all(name in names for names in known)]
     return tuple(common or spec.image_architectures)
 
 
 def taken_ports(state: State) -> frozenset[HostPort]:
-    """The published ports that another program occupies on some node."""
+    """Return the published ports that another program occupies on at least one node."""
     return frozenset(chain.from_iterable(node.taken_ports for node in state.nodes.values() if node.taken_ports))

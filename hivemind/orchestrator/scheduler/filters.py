@@ -1,6 +1,6 @@
-"""Why a task has no node: each filter rejects the nodes that cannot run the task, and words the reason.
+"""Scheduler filters: each one rejects the nodes that cannot run a task, and describes the reason.
 
-`explain` makes the message of a pending task from the reasons, "no node fits: …".
+`explain` combines the reasons into the status message of a pending task, "no node fits: …".
 """
 
 from __future__ import annotations
@@ -24,11 +24,14 @@ _REPELLING = ("NoSchedule", "NoExecute")
 
 class Filter(Protocol):
     def check(self, candidate: Candidate) -> bool:
-        """Whether the node can run the task, as far as this filter is concerned."""
+        """Return whether the node passes this filter."""
         ...
 
     def explain(self, count: int) -> str:
-        """The reason for `count` nodes that this filter was the first to reject, such as ``2 draining``."""
+        """Describe why this filter rejected `count` nodes, for example ``2 draining``.
+
+        A node is counted only for the first filter that rejects it.
+        """
         ...
 
 
@@ -59,7 +62,7 @@ class NotInMaintenance:
 
 
 class HasNoObstacle:
-    """Rejects nodes that report a condition which stops the task, such as a full disk."""
+    """Rejects nodes that report a condition that prevents the task from running, such as a full disk."""
 
     def __init__(self, kind: ConditionKind) -> None:
         self._kind = kind
@@ -85,7 +88,7 @@ class Untainted:
 
 
 class BelongsTo:
-    """Rejects the nodes of other tenants, and for a tenant with nodes of its own all others."""
+    """Rejects nodes dedicated to other tenants, and all shared nodes if the task's tenant has dedicated ones."""
 
     def __init__(self, tenant: str) -> None:
         self._tenant = tenant
@@ -98,7 +101,7 @@ class BelongsTo:
 
 
 class FiltersPackets:
-    """Rejects nodes without the network between containers, which would not enforce the task's guard."""
+    """Rejects nodes without the overlay network, which could not enforce the task's network restrictions."""
 
     def __init__(self, guard: Guard) -> None:
         self._guard = guard
@@ -114,7 +117,7 @@ class FiltersPackets:
         return f"{count} without the overlay that {self._guard.name} needs"
 
     def advise(self, node_ids: Sequence[str]) -> str:
-        """The rejected nodes, and the ways to get the task placed."""
+        """Return a hint that names the rejected nodes and says how to get the task placed."""
         namespace = self._guard.namespace
         label = f", or run it unguarded by adding {namespace} to the label {UNGUARDED_LABEL}" if namespace else ""
         remedy = f"remove {self._guard.bypass}" if self._guard.bypass else "turn the overlay on"
@@ -135,7 +138,10 @@ class MatchesAffinity:
 
 
 class UnreadableAffinity:
-    """Rejects all nodes: a guess at the meaning of the text could place the task where it must not run."""
+    """Rejects all nodes because the task's node affinity cannot be parsed.
+
+    Guessing what it means could place the task where it must not run.
+    """
 
     def __init__(self, problem: str) -> None:
         self._problem = problem
@@ -148,7 +154,7 @@ class UnreadableAffinity:
 
 
 class LargeEnough:
-    """Rejects nodes that are smaller than the task's limits: the app is sized for larger ones."""
+    """Rejects nodes with less total CPU or memory than the task's limits: the app is sized for larger nodes."""
 
     def __init__(self, cpu_limit: float, memory_limit_bytes: int) -> None:
         self._cpu_limit = cpu_limit
@@ -192,7 +198,7 @@ class HasHostPorts:
 
 
 class HasFreePorts:
-    """Rejects nodes where another replica with the node's network has one of `ports`."""
+    """Rejects nodes where another replica that uses host networking has bound one of `ports`."""
 
     def __init__(self, ports: frozenset[HostPort]) -> None:
         self._ports = ports
@@ -205,7 +211,7 @@ class HasFreePorts:
 
 
 class HasDevices:
-    """Rejects nodes that would lack a GPU or a CDI device even if no other replica held any."""
+    """Rejects nodes that lack the requested GPUs or CDI devices, counting devices in use as available."""
 
     def __init__(self, needs: Sequence[DeviceNeed]) -> None:
         self._needs = needs
@@ -218,7 +224,7 @@ class HasDevices:
 
 
 class HasFreeDevices(HasDevices):
-    """Rejects nodes where other replicas hold the devices."""
+    """Rejects nodes where the requested devices are allocated to other replicas."""
 
     def check(self, candidate: Candidate) -> bool:
         return choose_devices(self._needs, candidate.node.devices, candidate.held_devices) is not None
@@ -228,7 +234,10 @@ class HasFreeDevices(HasDevices):
 
 
 class HonoursSettings:
-    """Rejects nodes with the process engine. `lacking`: the task's settings that this engine does not have."""
+    """Rejects nodes that use the process engine, which runs plain processes instead of containers.
+
+    `lacking` lists the task's settings that this engine does not support.
+    """
 
     def __init__(self, lacking: Sequence[str]) -> None:
         self._lacking = lacking
@@ -254,7 +263,10 @@ class TrustsNamespace:
 
 
 class HasVolumes:
-    """Rejects nodes without the data of the task's local volumes. `pinned`: the nodes with the data, by volume."""
+    """Rejects nodes that do not have the data of the task's local volumes.
+
+    `pinned` maps each volume to the nodes that have its data.
+    """
 
     def __init__(self, pinned: dict[str, frozenset[str]]) -> None:
         self._pinned = pinned
@@ -268,7 +280,7 @@ class HasVolumes:
 
 
 class HasPool:
-    """Rejects nodes that cannot have the storage pool which a new volume asks for."""
+    """Rejects nodes that cannot provide the storage pool that a new volume requires."""
 
     def __init__(self, need: PoolNeed) -> None:
         self._volume = need.volume
@@ -281,17 +293,18 @@ class HasPool:
         return f"{count} without the storage pool that volume {self._volume} needs"
 
     def advise(self, node_ids: Sequence[str]) -> str:
-        """The reason of the first rejected node, and of those that share it."""
+        """Return a hint with the first rejected node's reason, naming all nodes that have the same reason."""
         problem = self._problems[node_ids[0]]
         return f"{name_nodes([each for each in node_ids if self._problems[each] == problem])}: {problem}"
 
 
 class HasPaths:
-    """Rejects nodes that lack a path which the task mounts.
+    """Rejects nodes that lack a host path that the task mounts.
 
     Args:
-        paths: nodes that have not looked for them yet are rejected, too. They do so within some milliseconds.
-        of_volumes: nodes that have not looked for them are tried.
+        paths: paths that a node must have confirmed. Nodes that have not checked them yet are also rejected; they check
+            within milliseconds.
+        of_volumes: the paths of volumes. Nodes that have not checked them yet are accepted.
     """
 
     def __init__(self, paths: frozenset[str], of_volumes: frozenset[str]) -> None:
@@ -309,7 +322,7 @@ class HasPaths:
 
 
 class TakesNoVolume:
-    """Rejects all nodes: the replica's own volume would be one that was not made for its app."""
+    """Rejects all nodes because the replica's volume name is taken by a volume not created for its app."""
 
     def __init__(self, volume: str) -> None:
         self._volume = volume
@@ -349,7 +362,7 @@ def _lack(count: int) -> str:
 
 
 def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]:
-    """The filters whose result does not change while a batch is placed.
+    """Return the filters whose results do not change while a batch of tasks is placed.
 
     `terms` is the parsed node affinity, or the error message if it cannot be parsed.
     """
@@ -388,7 +401,10 @@ def lasting_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]
 
 
 def explain(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> str:
-    """Why no node fits: ``no node fits: 2 nodes lack memory (need 4 GiB), 1 in maintenance``."""
+    """Return the message that explains why no node can run a task.
+
+    For example: ``no node fits: 2 nodes lack memory (need 4 GiB), 1 in maintenance``.
+    """
     reasons = rejections(candidates, filters)
     if not reasons:
         return "no node fits: there is none"
@@ -398,7 +414,10 @@ def explain(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> str:
 
 
 def rejections(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> list[str]:
-    """The reasons by how many nodes they hold for, most first. A node counts for the first filter that rejects it."""
+    """Return the rejection reasons, ordered by the number of nodes affected, highest first.
+
+    A node is counted only for the first filter that rejects it.
+    """
     members = [candidate for candidate in candidates if candidate.node.status is not NodeStatus.LEFT]
     rejected: dict[int, list[str]] = {}
     for candidate in members:
@@ -413,5 +432,5 @@ def _word_reason(rule: Filter, node_ids: Sequence[str]) -> str:
 
 
 def _rejected_by(candidate: Candidate, filters: Sequence[Filter]) -> int | None:
-    """The index of the first filter that rejects the node."""
+    """Return the index of the first filter that rejects the node, or None."""
     return next((i for i, rule in enumerate(filters) if not rule.check(candidate)), None)

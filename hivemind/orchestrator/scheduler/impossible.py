@@ -1,4 +1,4 @@
-"""Tasks that no node could run even if all nodes were empty, so that waiting does not help."""
+"""Detects unschedulable tasks: tasks that no node could run even if it were empty, so waiting won't help."""
 
 from __future__ import annotations
 

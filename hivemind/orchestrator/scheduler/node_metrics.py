@@ -1,4 +1,7 @@
-"""Metrics of nodes that come by gossip and are not replicated: load, and network distance."""
+"""Node metrics used by the scheduler: load and network distance.
+
+They are spread by gossip and are not part of the replicated state.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ class Coordinate(Protocol):
     """A network coordinate (`membership.coordinates`)."""
 
     def distance_s(self, other: Any, /) -> float:
-        """The estimated round trip to another coordinate, in seconds."""
+        """Return the estimated round-trip time to another coordinate, in seconds."""
         ...
 
 
@@ -20,7 +23,7 @@ class NodeMetrics(Struct, frozen=True, kw_only=True):
     """The metrics at one moment, by node id. Nodes without a metric are left out.
 
     Attributes:
-        busy: the used share of the node's scarcest resource, 0 to 1.
+        busy: the used fraction of the node's scarcest resource, 0 to 1.
         coordinates: the node's position in the network.
     """
 

@@ -1,8 +1,8 @@
-"""Chooses a node for each task of a batch.
+"""The scheduler's placement algorithm: chooses a node for each task of a batch.
 
-Of the nodes that pass all filters, the one with the fewest replicas of the app wins, then the one with the best score,
-the fewest tasks, the first id. Nodes with a PreferNoSchedule taint are used only if no other node fits. A task's
-`preferred_node` comes before all of this.
+Among the nodes that pass all filters, the node with the fewest replicas of the app wins. Ties are broken by the best
+score, then the fewest tasks, then the lowest id. Nodes with a PreferNoSchedule taint are used only if no other node
+fits. A task's `preferred_node` overrides this ranking if that node passes the filters.
 """
 
 from __future__ import annotations
@@ -43,21 +43,21 @@ _AVOIDING = ("PreferNoSchedule",)
 
 
 def place(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Placement]:
-    """Decide about each of `tasks`, in their order: a node, or why no node fits.
+    """Place `tasks` in order, and return for each one either a node or the reason why no node fits.
 
-    Equal arguments give equal results. Takes about nodes·(demands + big apps) + tasks·log(nodes) steps.
+    The result is deterministic. Takes about nodes·(distinct demands + large apps) + tasks·log(nodes) steps.
     """
     batch = _Batch(snapshot, tasks)
     return [batch.place(task) for task in tasks]
 
 
 class Explained(Struct, frozen=True, kw_only=True):
-    """A decision and its reasons.
+    """A placement decision together with the reasons for it.
 
     Attributes:
         score: the score of the chosen node; None if no node fits.
         replicas_there: how many replicas of the app the chosen node already has.
-        turned_down: how many nodes each filter rejected, in words.
+        turned_down: messages that say how many nodes each filter rejected.
     """
 
     placement: Placement
@@ -67,19 +67,20 @@ class Explained(Struct, frozen=True, kw_only=True):
 
 
 def explain_all(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Explained]:
-    """The decisions of `place`, with reasons."""
+    """Return the same decisions as `place`, each with its reasons."""
     batch = _Batch(snapshot, tasks)
     return [batch.explained(task) for task in tasks]
 
 
 class _DemandGroup:
-    """The data shared by all tasks with the same demand.
+    """The placement data shared by all tasks that have the same demand (scheduling requirements).
 
     Attributes:
-        filters: those whose result stays the same for the whole batch.
-        resource_filters: those whose result changes as nodes fill up.
-        tiers: the nodes that pass `filters`: first all others, then those that prefer no tasks.
-        failure: the message once no node fits any more.
+        filters: the filters whose results stay the same for the whole batch.
+        resource_filters: the filters whose results change as nodes fill up.
+        tiers: the nodes that pass `filters`, in up to two groups: normal nodes first, then nodes with a
+            PreferNoSchedule taint that the task does not tolerate.
+        failure: the error message, set once no node fits any more.
     """
 
     def __init__(
@@ -121,7 +122,7 @@ class _DemandGroup:
         self.failure: str | None = None
 
     def _make_fits(self) -> Callable[[Candidate], bool]:
-        """The same check as `resource_filters`, in one call: it runs several times for each task."""
+        """Return one function that checks all `resource_filters`, for speed: it runs several times per task."""
         cpu_millis, memory_bytes = self.cpu_millis, self.memory_bytes
 
         def fits(candidate: Candidate) -> bool:
@@ -138,7 +139,7 @@ class _DemandGroup:
 
 
 class _Batch:
-    """The cluster while the tasks of a batch are placed one after another."""
+    """The working state of the nodes while the tasks of a batch are placed one after another."""
 
     def __init__(self, snapshot: Snapshot, tasks: Sequence[PendingTask]) -> None:
         nothing = Reserved()
@@ -161,8 +162,9 @@ class _Batch:
         self._companions = snapshot.companions
         self._spread = {app: dict(counts) for app, counts in snapshot.spread.items()}
         self._sizes = Counter(task.spread_key for task in tasks)
-        # In the queue shared by a demand, skipping the nodes that an app already has takes tasks² steps. From this size
-        # on, a queue of the app's own is cheaper: making it takes as many steps as there are nodes.
+        # In the queue shared by all apps with the same demand, skipping the nodes that already run the app takes tasks²
+        # steps. From this number of tasks on, a separate queue for the app is cheaper: building it takes one step per
+        # node.
         self._own_queue_from = isqrt(2 * len(self._candidates)) + 1
         self._groups: dict[Demand, _DemandGroup] = {}
         self._affinities = snapshot.affinities
@@ -214,7 +216,7 @@ class _Batch:
         return {name: self._pinned[name] for name in volumes if name in self._pinned}
 
     def _allowed(self, task: PendingTask) -> list[Candidate]:
-        """All nodes, or the only one that the task is bound to."""
+        """Return the nodes that the task may use: the node that it is bound to, or else all nodes."""
         return [candidate for candidate in self._candidates.values() if task.node_id in (None, candidate.node.id)]
 
     def _filters(self, task: PendingTask, group: _DemandGroup) -> list[Filter]:
@@ -238,7 +240,8 @@ class _Batch:
         if not task.demand.volumes:
             return self._best(task, group, spread)
         pinned = self._pins(task.demand.volumes)
-        # New data goes where apps find their other volumes, or they would fit nowhere.
+        # Put a new volume on the node that has the other volumes mounted together with it. Otherwise the apps that
+        # mount them all would fit on no node.
         companions = self._pins(chain.from_iterable(set(map(self._companions_of, task.demand.volumes))))
         if companions:
             candidate = self._best_pinned(task, pinned | companions, group, spread)
@@ -295,7 +298,7 @@ class _Batch:
         return ZonedQueue(queues, self._zone_counts(task, group.spread))
 
     def _zone_counts(self, task: PendingTask, label: str) -> Counter[str]:
-        """How many replicas of the task's app each zone has. Nodes without the label form one zone."""
+        """Return the number of replicas of the task's app in each zone. Nodes without the label form one zone."""
         of_app = self._in_zone.setdefault(task.spread_key, {})
         counts = of_app.get(label)
         if counts is None:
@@ -308,7 +311,7 @@ class _Batch:
     def _best_pinned(
         self, task: PendingTask, pinned: dict[str, frozenset[str]], group: _DemandGroup, spread: dict[str, int]
     ) -> Candidate | None:
-        """The best node among those that have the data of all local volumes of the task."""
+        """Return the best node among those that have the data of all of the task's local volumes."""
         node_ids = frozenset.intersection(*pinned.values())
         for tier in group.tiers:
             candidates = [candidate for candidate in tier if candidate.node.id in node_ids and group.fits(candidate)]

@@ -1,8 +1,9 @@
-"""Preemption: less important tasks stop to make room for a more important one.
+"""Preemption: stops lower-priority tasks to free capacity for a higher-priority task.
 
-For each task, the node is chosen where the fewest and least important tasks have to stop. Their slots get new, pending
-replicas (`hivemind.orchestrator.replicas`). While the preempted tasks stop, the room that they leave is reserved for
-the task that they stop for, so that they do not stop in vain. Replicas that are initializing their data are spared.
+For each task, the scheduler chooses the node where the fewest and lowest-priority tasks have to stop. The preempted
+tasks are replaced by new, pending replicas (`hivemind.orchestrator.replicas`). While they are stopping, the capacity
+that they free is reserved for the preempting task, so that no other task takes it. Replicas that are initializing their
+data are never preempted.
 """
 
 from __future__ import annotations
@@ -25,11 +26,17 @@ from hivemind.orchestrator.scheduler.filters import lasting_filters
 from hivemind.orchestrator.scheduler.snapshot import PendingTask
 
 AT_ONCE = 32
-"""For how many tasks one plan makes room. The search looks at every task of every node that passes the filters."""
+"""The maximum number of pending tasks for which one scheduling pass attempts preemption.
+
+It is limited because the search examines every task on every node that passes the filters.
+"""
 
 
 class MadeRoom(Struct, frozen=True):
-    """The node that has room for `task` once `victims` and the tasks that already stop there have stopped."""
+    """A planned preemption: `task` will fit on `node_id` once `victims` have stopped.
+
+    Tasks that are already stopping on that node must finish stopping too.
+    """
 
     task: Task
     node_id: str
@@ -37,7 +44,7 @@ class MadeRoom(Struct, frozen=True):
 
 
 class _Running(Struct, frozen=True, eq=False):
-    """A wanted task on a node, its tenant, and its requests."""
+    """A task that is meant to keep running on a node, with its priority, tenant and resource requests."""
 
     priority: int
     tenant: str | None
@@ -47,11 +54,11 @@ class _Running(Struct, frozen=True, eq=False):
 
 
 class _NodeRoom(Struct):
-    """A node while room is made.
+    """A node's free capacity and preemptible tasks while preemptions are planned.
 
     Attributes:
-        cpu_millis: free once all stopping tasks have stopped; `memory_bytes` likewise.
-        running: the tasks that could be preempted, the least important first.
+        cpu_millis: the CPU that is free once all stopping tasks have stopped; `memory_bytes` likewise.
+        running: the tasks that could be preempted, lowest priority first.
     """
 
     node: Node
@@ -71,7 +78,10 @@ def _find_least_priority(state: State) -> int:
 
 
 def list_spared(state: State) -> list[str]:
-    """Return the tasks that may be preempted once they are ready, if a task without a node could preempt any."""
+    """Return the ids of tasks that are exempt from preemption only until they finish initializing.
+
+    Return an empty list unless some pending task has a high enough priority to preempt another task.
+    """
     waiting = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
     if not waiting or max(state.priority(state.specs[key]) for key in waiting) <= _find_least_priority(state):
         return []
@@ -81,10 +91,11 @@ def list_spared(state: State) -> list[str]:
 def make_room(
     state: State, failed: Iterable[tuple[Task, PendingTask]], settings: SchedulerSettings, cache: ReservedCache
 ) -> list[MadeRoom]:
-    """Find room for the tasks in `failed`, which are in order of priority. Tasks that no preemption helps are left out.
+    """Plan preemptions for the tasks in `failed`, which could not be placed and are in order of priority.
 
-    Tasks that mount a local volume preempt nothing: the volume decides where they run. Nor do tasks with the network of
-    their node: preemption frees no port. Tasks with devices wait for free ones. Clones only use free room.
+    Tasks that no preemption would help are left out. Some tasks never preempt others: tasks that mount a local volume
+    (the volume decides where they run), tasks with host networking (preemption frees no port), tasks that need devices
+    (they wait for free ones), and tasks in cloned namespaces (they only use free capacity).
     """
     asking = [(task, pending) for task, pending in failed if not (pending.demand.volumes or pending.demand.bound_ports)]
     asking = [(task, pending) for task, pending in asking if not pending.demand.devices]
@@ -120,7 +131,7 @@ def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: Res
             running.append(_Running(state.priority(spec), tenant, task, cpu, memory))
         else:
             free_cpu, free_memory = free_cpu + cpu, free_memory + memory
-    # Among equally important tasks the youngest stops first: it has done the least.
+    # Among tasks of equal priority, the newest stops first, because it has done the least work.
     running.sort(key=lambda each: (each.priority, -each.task.created_at_s, each.task.id))
     return _NodeRoom(node, free_cpu, free_memory, running)
 
@@ -128,7 +139,10 @@ def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: Res
 def _make_room(
     nodes: list[_NodeRoom], demand: Demand, priority: int, tenant: str | None
 ) -> tuple[str, list[str]] | None:
-    """The node and the ids of the tasks of `tenant` that have to stop there. Reserves the room in `nodes`."""
+    """Choose a node and the tasks of `tenant` to preempt there, and reserve the capacity in `nodes`.
+
+    Return the node id and the task ids, or None if preemption helps on no node.
+    """
     cpu, memory = millis(demand.cpu), demand.memory_bytes
     try:
         filters = lasting_filters(demand, parse_affinity(demand.node_affinity))
@@ -155,8 +169,10 @@ def _make_room(
 
 
 def _fewest_victims(room: _NodeRoom, cpu: int, memory: int, priority: int, tenant: str | None) -> list[_Running] | None:
-    """The least important tasks of `tenant` that free `cpu` and `memory`; None if those below `priority` are not
-    enough."""
+    """Return the lowest-priority tasks of `tenant` that must stop so that `cpu` and `memory` are free.
+
+    Return None if stopping the tasks below `priority` is not enough.
+    """
     lack_cpu, lack_memory = (cpu - room.cpu_millis if cpu else 0), (memory - room.memory_bytes if memory else 0)
     victims: list[_Running] = []
     for other in room.running:
@@ -171,7 +187,7 @@ def _fewest_victims(room: _NodeRoom, cpu: int, memory: int, priority: int, tenan
             lack_cpu, lack_memory = lack_cpu - other.cpu_millis, lack_memory - other.memory_bytes
     if lack_cpu > 0 or lack_memory > 0:
         return None
-    # A later, larger task may have made an earlier one unnecessary.
+    # A larger victim chosen later may have made an earlier victim unnecessary.
     for other in reversed(victims[:]):
         if lack_cpu + other.cpu_millis <= 0 and lack_memory + other.memory_bytes <= 0:
             victims.remove(other)

@@ -1,9 +1,9 @@
-"""Priority queues of candidate nodes, so that placing a task does not look at every node.
+"""The scheduler's priority queues of candidate nodes, which avoid scanning every node for every task.
 
-While a batch is placed, the replicas of an app on a node only increase, and a full node stays full. If costs, too, only
-rise, an outdated heap entry can only be too good: it is corrected when it reaches the top, so the top is always the
-true minimum. If costs may fall (`Scoring.improves`), each queue reads from `Changes` which nodes got tasks since its
-last look, and adds new entries for them.
+The queues are heaps that are updated lazily. While a batch is placed, an app's replica count on a node only increases,
+and a full node stays full. If node costs also only rise, a stale heap entry can only rank too well. It is corrected
+when it reaches the top, so the entry returned is always the true minimum. If costs can fall (`Scoring.improves`), each
+queue reads from `Changes` which nodes received tasks since it last checked, and pushes new entries for those nodes.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from typing import Any, Generic, TypeVar
 from hivemind.orchestrator.scheduler.capacity import Candidate
 
 Rank = tuple[float, int, str]
-"""`Candidate.rank`: cost, number of tasks, node id."""
+"""The sort key of a node, as in `Candidate.rank`: (cost, number of tasks, node id)."""
 Entry = tuple[int, float, Rank]
-"""Replicas of the app on the node, cost with affinity, rank."""
+"""A heap entry: (the app's replicas on the node, cost including affinity, rank)."""
 E = TypeVar("E", bound=tuple[Any, ...])
 
 
 class Changes:
-    """The nodes that got tasks, in order; recorded only if `kept`."""
+    """A log of the nodes that were assigned tasks, in order. Nothing is recorded unless `kept` is true."""
 
     def __init__(self, *, kept: bool) -> None:
         self.kept = kept
@@ -35,7 +35,10 @@ class Changes:
 
 
 class _Queue(ABC, Generic[E]):
-    """Nodes in a heap. `affinity_costs`: by node id, the part of the cost that stays the same for the whole batch."""
+    """Base class for a heap of candidate nodes.
+
+    `affinity_costs` maps node ids to the part of the cost that stays the same for the whole batch.
+    """
 
     def __init__(
         self,
@@ -54,7 +57,7 @@ class _Queue(ABC, Generic[E]):
 
     @abstractmethod
     def _entry(self, candidate: Candidate) -> E:
-        """The current sort key."""
+        """Return the node's current sort key."""
 
     def _catch_up(self) -> None:
         taken = self._changes.taken
@@ -72,14 +75,17 @@ class _Queue(ABC, Generic[E]):
 
 
 class LoadQueue(_Queue[tuple[float, Rank]]):
-    """Nodes by cost, shared by all apps with the same demand. Suits apps with replicas on few of the nodes."""
+    """A queue of nodes ordered by cost, shared by all apps with the same scheduling requirements.
+
+    It suits apps that have replicas on only a few of the nodes.
+    """
 
     def _entry(self, candidate: Candidate) -> tuple[float, Rank]:
         rank = candidate.rank
         return rank[0] + self._affinity_costs.get(rank[2], 0.0), rank
 
     def best(self, excluded: Container[str]) -> Candidate | None:
-        """The cheapest node with room whose id is not in `excluded`."""
+        """Return the lowest-cost node that has enough free capacity and whose id is not in `excluded`."""
         if self._changes.kept:
             self._catch_up()
         heap, passed_over, best = self._heap, [], None
@@ -100,7 +106,10 @@ class LoadQueue(_Queue[tuple[float, Rank]]):
 
 
 class SpreadQueue(_Queue[Entry]):
-    """Nodes by their number of replicas of one app, then by cost. The caller updates the counts in `spread`."""
+    """A queue of nodes ordered by their number of replicas of one app, then by cost.
+
+    The caller updates the counts in `spread`.
+    """
 
     def __init__(
         self,
@@ -140,9 +149,10 @@ class SpreadQueue(_Queue[Entry]):
 
 
 class ZonedQueue:
-    """Zones by their number of replicas of one app, and a SpreadQueue for the nodes of each zone.
+    """A two-level queue: picks the zone with the fewest replicas of one app, then a node in that zone.
 
-    A replica changes the count of its zone, and no entry of the zone's nodes. The caller updates `in_zone`.
+    Each zone has its own SpreadQueue, so placing a replica changes the zone's count without invalidating the entries of
+    all of the zone's nodes. The caller updates `in_zone`.
     """
 
     def __init__(self, queues: Mapping[str, SpreadQueue], in_zone: Mapping[str, int]) -> None:

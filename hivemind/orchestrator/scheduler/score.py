@@ -1,6 +1,7 @@
-"""Scores of the nodes that fit a task, among those with the fewest replicas of its app. The highest score wins.
+"""Node scoring for the scheduler: ranks the nodes that can run a task. The highest score wins.
 
-The score is a weighted sum:
+Scores decide only among the nodes with the fewest replicas of the task's app. A node's booked share is the fraction of
+its capacity that tasks have reserved. The score is a weighted sum:
 
     load           weight_load · (1 − busy)
     network        weight_network · how near the apps of the service affinity are
@@ -26,7 +27,7 @@ from hivemind.orchestrator.scheduler.capacity import Candidate
 
 
 class Score(Struct, frozen=True, kw_only=True):
-    """The weighted parts; `total` is their sum."""
+    """The weighted components of a node's score. `total` is their sum."""
 
     load: float
     network: float
@@ -53,7 +54,7 @@ class Scoring:
         self._strategy_value = self._make_strategy()
 
     def base_cost(self) -> Callable[[Candidate], float]:
-        """The cost (negated score) without affinity, which depends only on the node's load."""
+        """Return a function that computes a node's cost (negated score) from its load, without affinity."""
         settings, strategy_value = self._settings, self._strategy_value
         load_weight, strategy_weight = settings.weight_load, settings.weight_strategy
         if settings.strategy == "WorstFit":
@@ -67,7 +68,7 @@ class Scoring:
         return lambda candidate: load_weight * (candidate.busy - 1) - strategy_weight * strategy_value(candidate)
 
     def affinity_costs(self, affinity: AffinityMatch) -> dict[str, float]:
-        """The rest of the cost, by node id. Missing entries are 0."""
+        """Return the affinity part of the cost, by node id. Missing entries are 0."""
         settings = self._settings
         costs: dict[str, float] = {}
         for weight, shares in (
@@ -101,7 +102,7 @@ class Scoring:
                 return lambda candidate: values[candidate.node.id]
             case "Random":
                 seed = self._settings.random_seed
-                # The number of tasks is part of the text, so that the same node does not win every draw.
+                # The number of tasks is part of the hashed text, so that the same node does not win every time.
                 return lambda candidate: draw(f"{seed}/{candidate.node.id}/{candidate.tasks}")
 
 
@@ -110,5 +111,5 @@ def _by_name(node_ids: Sequence[str]) -> Mapping[str, float]:
 
 
 def draw(text: str) -> float:
-    """A pseudo-random number from 0 to 1 that depends only on `text`."""
+    """Return a pseudo-random number from 0 to 1 that depends only on `text`."""
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=6).digest(), "big") / float(1 << 48)

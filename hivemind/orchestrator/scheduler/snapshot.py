@@ -1,4 +1,7 @@
-"""The input of `place`, taken from a State. Holds only what placing needs, so that tests can build it by hand."""
+"""The cluster snapshot that the scheduler's `place` function takes as input.
+
+The snapshot is built from a `State`. It holds only the data that placement needs, so that tests can build one by hand.
+"""
 
 from __future__ import annotations
 
@@ -28,16 +31,18 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
 
 class PendingTask(Struct, frozen=True):
-    """A task that needs a node.
+    """A task that has not been assigned to a node yet.
 
     Attributes:
-        revision: set while a deployment changes the app. The task is then spread only among replicas of the same
-            revision, because the others will be gone.
-        node_id: the only node that the task may run on; None for any.
-        room_on: the node where less important tasks are stopping to make room for this one. What they free is
-            reserved for this task, and not available to later ones.
-        resumes: whether the task may run on `node_id` although that drains, because its volumes are still there.
-        preferred_node: the node that the task gets if it fits there: clients reach its predecessor only at that node.
+        revision: set while the app is being rolled out. The task is then spread only among replicas of the same
+            revision, because the others are about to be removed.
+        node_id: the only node that the task may run on, or None for any node.
+        room_on: the node where lower-priority tasks are being preempted for this task. The freed capacity is reserved
+            for this task, and is not available to later tasks.
+        resumes: whether the task may run on `node_id` even though that node is draining, because the task's volumes are
+            still there.
+        preferred_node: the node to use if the task fits there, because clients could reach the task's predecessor only
+            at that node.
     """
 
     task_id: str
@@ -55,19 +60,20 @@ class PendingTask(Struct, frozen=True):
 
 
 class Snapshot(Struct, frozen=True, kw_only=True):
-    """The cluster before a batch is placed.
+    """The state of the cluster before a batch of tasks is placed.
 
     Attributes:
-        reserved: the requests of the tasks on each node, by node id. Missing nodes have no tasks.
-        spread: replicas by `PendingTask.spread_key`, then node id, without those that will be replaced.
-        pinned: by local volume, the nodes that have its data.
-        companions: by local volume without data, the volumes that apps mount together with it, whose nodes it should
-            share.
-        affinities: how well the nodes match each service affinity, by its text.
-        busy: the used share of each node by gossip, by node id.
-        bound_ports: the ports that tasks with the node's network have, by node id. Only nodes with any are listed, and
-            only if a pending task asks for such ports.
-        held_devices: the units of devices that tasks hold, by node id.
+        reserved: the resources requested by the tasks on each node, by node id. Nodes that are not listed have no
+            tasks.
+        spread: replica counts by `PendingTask.spread_key` and then node id, excluding replicas that will be replaced.
+        pinned: the nodes that hold each local volume's data.
+        companions: for each local volume without data, the volumes that apps mount together with it. It should be
+            placed on their nodes.
+        affinities: how well the nodes match each service affinity, keyed by the affinity's text.
+        busy: each node's utilization as reported by gossip, by node id.
+        bound_ports: the ports bound by host-network tasks, by node id. Lists only nodes that have such ports, and only
+            if a pending task needs such ports.
+        held_devices: the device units allocated to tasks, by node id.
     """
 
     nodes: tuple[Node, ...]
@@ -83,14 +89,14 @@ class Snapshot(Struct, frozen=True, kw_only=True):
 
 
 def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
-    """The wanted tasks without a node in the order of placement: by priority, then the oldest first."""
+    """Return the unplaced tasks that should run, in placement order: by priority, then oldest first."""
     return describe_tasks(
         state, (task for task in map(state.tasks.__getitem__, state.unplaced_task_ids) if task.wanted)
     )
 
 
 def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, PendingTask]]:
-    """Each of the tasks with what the scheduler needs to know to place it, in the order of placement."""
+    """Pair each task with its scheduling requirements, and sort the pairs into placement order."""
     tasks = list(found)
     if not tasks:
         return []
@@ -137,7 +143,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
         revision = task.revision if task.app in state.changing_apps else None
         writer = find_resuming_node(state, task)
         node_id = task.bound_to or writer or None
-        # An adopted project's node has its images and its host paths.
+        # Prefer the node that an adopted project ran on, because it has the project's images and host paths.
         adoption = find_open_adoption(state, spec.namespace)
         preferred = reached_at[task.app].get(task.slot) if adoption is None else adoption.node_id
         wish = PendingTask(task.id, task.app, demand, revision, node_id, resumes=bool(writer), preferred_node=preferred)
@@ -146,12 +152,12 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
 
 
 def _select_bound(state: State, names: Iterable[str]) -> frozenset[str]:
-    """Return the names that are those of volumes with their data on one node."""
+    """Return the names of the volumes whose data is bound to a single node."""
     return frozenset(name for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
 
 
 def _map_reached_nodes(state: State, name: str) -> dict[int, str]:
-    """By slot, the node of its oldest replica, if the app has a port with the mode `host`."""
+    """Map each slot to the node of its oldest replica, if the app publishes a port in `host` mode."""
     app = state.apps.get(name)
     if app is None or not is_reached_at_own_nodes(state, app):
         return {}
@@ -162,8 +168,10 @@ def _map_reached_nodes(state: State, name: str) -> dict[int, str]:
 def take_snapshot(
     state: State, pending: Sequence[PendingTask], node_metrics: NodeMetrics, cache: ReservedCache
 ) -> Snapshot:
-    """The snapshot for placing `pending`. Looks at all nodes, the apps of `pending`, and tasks new since the last call
-    with the same `cache`."""
+    """Build the snapshot for placing `pending`.
+
+    Reads all nodes, the apps of `pending`, and the tasks that are new since the last call with the same `cache`.
+    """
     apps = {task.spread_key: task for task in pending}
     volumes = frozenset(chain.from_iterable(task.demand.volumes for task in pending))
     pinned = _pinned(state, volumes)
@@ -215,7 +223,7 @@ def _pinned(state: State, volumes: Iterable[str]) -> dict[str, frozenset[str]]:
 
 
 def _users(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
-    """The tasks that mount each of `volumes`."""
+    """Map each of `volumes` to the tasks that mount it."""
     users: dict[str, list[Task]] = {}
     for app in {app for app, _ in state.find_mounting("specs", volumes)}:
         for task in state.list_app_tasks(app):
@@ -225,9 +233,9 @@ def _users(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
 
 
 def _companions(state: State, volumes: frozenset[str]) -> dict[str, frozenset[str]]:
-    """The local volumes that apps mount together with each of `volumes`, directly or through further ones.
+    """Map each of `volumes` to the local volumes that apps mount together with it, directly or transitively.
 
-    The volumes of a group share one set, which includes them all.
+    All volumes of a group map to the same set, which contains the whole group.
     """
     groups: dict[str, frozenset[str]] = {}
     unread, seen = set(volumes), set[str]()
@@ -245,7 +253,7 @@ def _companions(state: State, volumes: frozenset[str]) -> dict[str, frozenset[st
 
 
 def _nodes_of_volume(state: State, volume: str, users: Iterable[Task]) -> frozenset[str]:
-    """The nodes with the volume's data: the one it is bound to, else those of the tasks that mount it."""
+    """Return the node that the volume is bound to or, if it is unbound, the nodes of the tasks that mount it."""
     bound = state.volumes[volume].node_id
     if bound is not None:
         return frozenset({bound})

@@ -1,11 +1,14 @@
-"""The leader's decisions about replicated volumes (`consensus.model.volume_group`). The first five are pure.
+"""Leader-side control of replicated volumes (see `consensus.model.volume_group`).
 
-hosts.py      which nodes may have a copy of a group, and which could run its apps
-groups.py     forms the groups, chooses their mirrors, and says whether they need a fence
-handovers.py  starts the moves for drains and into the pool, and aborts those that cannot finish
-leases.py     the leases that one term has granted
-failover.py   when a lost writer is replaced, and by which copy
-durable_alerts.py  the alerts about durable responses that no mirror confirms
-keeper.py     runs them while this node leads, and grants leases
-growth.py     adds the first replica once the cluster is large enough
+Volumes that are mounted together form a group. One node, the writer, has the live data, and mirrors on other nodes
+replicate it. The first five modules are pure.
+
+hosts.py      which nodes may hold a copy of a group, and which could run its apps
+groups.py     forms the groups, chooses their mirrors, and decides whether they need fencing
+handovers.py  plans moves for drains and into the storage pool, and cancels moves that cannot finish
+leases.py     tracks the writer leases granted in one Raft term
+failover.py   decides when a lost writer is replaced, and by which mirror
+durable_alerts.py  alerts when no mirror confirms the writes behind durable responses
+keeper.py     runs the modules above while this node is the leader, and grants leases
+growth.py     adds a volume's first mirror once the cluster is large enough
 """

@@ -1,4 +1,8 @@
-"""The alerts about durable responses that no mirror confirms, one for each namespace."""
+"""Per-namespace alerts for durable responses that have no in-sync mirror.
+
+With durable responses, an app's response is held back until a mirror (a volume replica on another node) has confirmed
+the app's writes.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,10 @@ from consensus.store.state import State
 
 
 def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
-    """Yield each namespace with its problem. A new writer that is about to record its mirrors has none."""
+    """Yield each namespace whose writes no mirror confirms, together with the alert to raise.
+
+    A new writer that has not recorded its in-sync mirrors yet raises no alert.
+    """
     for namespace in state.list_terms(lookups.DURABLE_APPS):
         for group in list_gated_groups(state, namespace):
             is_settled = not group.mirrors or (group.in_sync is not None and group.in_sync.epoch == group.epoch)
@@ -32,6 +39,9 @@ def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
 
 
 def has_lone_copy(state: State, namespace: str) -> bool:
-    """Return whether the namespace has this alert because a node is down, or gets it at the end of a failover."""
+    """Return whether a volume group behind the namespace's durable responses has only one reachable copy.
+
+    If so, the namespace already has this module's alert, or will get it when the failover ends.
+    """
     groups = list_gated_groups(state, namespace)
     return any(sum(not is_away(state, each) for each in (group.writer, *group.mirror_ids)) == 1 for group in groups)

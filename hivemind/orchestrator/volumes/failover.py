@@ -1,4 +1,10 @@
-"""When a lost writer is replaced, and by which copy."""
+"""Failover of replicated volumes: decides whether a lost writer is replaced, and by which mirror.
+
+The writer is the node with the live data, and mirrors are its replicas on other nodes. Mirrors that have all of a
+group's volumes are ranked by integrity and by how recent their data is. Unless a user requested the failover, a mirror
+is promoted only if it is undamaged, has all confirmed writes, and lags by no more than `max_loss`. The old writer's
+lease must have expired first.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +28,10 @@ _CLOCK_SLACK_S = 60.0
 
 
 class Choice(Struct, frozen=True):
-    """The copy to promote, and its rounds and snapshots by volume. `promised_s`: as in `MirrorStatus`."""
+    """The mirror chosen for promotion, with its replication rounds and snapshots by volume.
+
+    `promised_s` has the same meaning as in `MirrorStatus`.
+    """
 
     promotion: Promotion
     rounds: dict[str, str]
@@ -33,7 +42,10 @@ class Choice(Struct, frozen=True):
 def select_complete(
     group: VolumeGroup, answers: Mapping[str, Mapping[str, MirrorStatus]]
 ) -> dict[str, dict[str, MirrorStatus]]:
-    """Return the rounds by volume of each mirror that has all of the group's volumes. `answers` has them by key."""
+    """Return each mirror's statuses by volume name, for the mirrors that have all of the group's volumes.
+
+    `answers` holds each mirror's statuses by volume key.
+    """
     return {
         node_id: {name: found[key] for name, key in group.keys.items()}
         for node_id, found in answers.items()
@@ -51,12 +63,14 @@ def choose_copy(
     wall_s: float,
     can_run: Callable[[str], bool],
 ) -> Choice | str:
-    """Return the copy that replaces the group's lost writer, or why none does. The lease must have ended.
+    """Return the mirror that should replace the group's lost writer, or the reason why none qualifies.
+
+    The writer's lease must have expired.
 
     Args:
-        answers: the rounds by key, of each mirror that has answered.
-        asked_s: when the mirrors were asked, by the clock of `leases`.
-        can_run: whether the group's apps could start on a node.
+        answers: the statuses by volume key, for each mirror that responded.
+        asked_s: when the mirrors were queried, on the same clock as `leases`.
+        can_run: returns whether the group's apps could start on a node.
     """
     failover = group.failover
     assert failover is not None
@@ -72,7 +86,7 @@ def choose_copy(
     are_dated = all(-_CLOCK_SLACK_S <= wall_s - each.data_at_s <= each.age_s + _CLOCK_SLACK_S for each in statuses)
 
     def rank(choice: Choice) -> tuple[bool, int, bool, float, float, str]:
-        # A former writer that was cut off may have sent later data, but of a history that has been given up.
+        # Rank by epoch first: a partitioned former writer may have sent later data, but from an abandoned history.
         promotion = choice.promotion
         epoch = min(status.epoch for status in complete[promotion.node_id].values())
         lacks_commits = bool(explain_missing_writes(state, group, promotion.node_id))
@@ -99,7 +113,7 @@ def choose_copy(
         if reason := explain_held_failover(state, group, wall_s) or ("" if choices else reasons[0]):
             return f"{reason}; the replica on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
     choices = [choice for choice in choices if choice.promotion.node_id not in damaged] or choices
-    # Data counts for more than a place to run: the apps can follow by a handover.
+    # Prefer newer data over capacity to run the apps: a handover can move the volumes to another node later.
     equals = [choice for choice in choices if choice.rounds == choices[0].rounds]
     equals.sort(key=lambda choice: is_foreign(state, group.writer, choice.promotion.node_id))
     return next((choice for choice in equals if can_run(choice.promotion.node_id)), equals[0])
@@ -121,7 +135,8 @@ def _make_choice(
     if group.fence == "armed":
         alive_s = max(leases.compute_last_alive_s(group), asked_s + promised_s - LEASE_S + RENEW_S)
         served_s = max(leases.compute_end_s(group), asked_s + promised_s + RENEW_S)
-        # These times assume that the writer has served until this leader or that daemon began, even in a power cut.
+        # These times assume that the writer served until this leader or the mirror's daemon started, even after a power
+        # cut.
         is_of_epoch = all(status.epoch == group.epoch for status in found.values())
         bound_s = group.lag_bounds.get(node_id, math.inf) if is_of_epoch else math.inf
         alive_s = min(alive_s, taken_s + bound_s + group.long_lease_s * CLOCK_RATIO)
@@ -148,7 +163,7 @@ def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choic
 
 
 def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> str:
-    """Return the message of the alert about a failover that waits for a person."""
+    """Return the alert message for a failover that is waiting for an operator."""
     name = merge_policies(state, group.volumes).volume
     cause = explain_outage(state, group) or "cannot find the data"
     if failover.lacks_copy:

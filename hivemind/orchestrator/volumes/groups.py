@@ -1,6 +1,8 @@
-"""Forms the groups of volumes, chooses their mirrors, and says whether they need a fence.
+"""Plans the groups of replicated volumes: their members, their mirrors, and whether they need fencing.
 
-A mirror is given up only when those that stay are complete and their nodes are up, and never while the writer is lost.
+Volumes that are mounted together form a group, which is replicated from its writer node to mirrors on other nodes.
+Invariant: a mirror is removed only when the remaining mirrors are fully synced and their nodes are up, and never while
+the writer is lost.
 """
 
 from __future__ import annotations
@@ -47,12 +49,12 @@ _MOST_NAMED = 5
 
 
 class Plan(Struct, kw_only=True):
-    """What the leader has to do.
+    """The commands that the leader should propose for volume groups, and the shortages to alert on.
 
     Attributes:
-        shortages: by the volume that names a group, why it has fewer copies than users want. One entry covers all
-            groups of a namespace whose mirrors are down.
-        due_at_s: when to plan again although nothing changes, in Unix seconds.
+        shortages: why a group has fewer copies than desired, keyed by the volume that names the group. A single entry
+            covers all groups of a namespace whose mirrors are down.
+        due_at_s: when to plan again even if nothing changes, in Unix seconds.
     """
 
     commands: list[AnyCommand] = field(default_factory=list)
@@ -61,7 +63,7 @@ class Plan(Struct, kw_only=True):
 
 
 def select_basis(state: State) -> dict[str, object]:
-    """Return the tables that plans depend on, by name."""
+    """Return the state tables that planning depends on, by name."""
     own = "volume_policies", "volume_groups", "storage_pools"
     if not state.volume_policies and not state.volume_groups:
         return state.select(*own)
@@ -70,7 +72,7 @@ def select_basis(state: State) -> dict[str, object]:
 
 
 class Layout:
-    """Which volumes are mounted together in one state, and by whom."""
+    """A cache, for one `State`, of which volumes are mounted together and by which apps and jobs."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -79,7 +81,7 @@ class Layout:
         self._specs: dict[str, list[WorkloadSpec]] = {}
 
     def _read(self, volume: str) -> None:
-        """Find the companions of `volume`, and the specs that mount any of them, unless these are known."""
+        """Cache the volumes that are mounted together with `volume`, and the specs that mount any of them."""
         if volume in self._specs:
             return
         mounted = list_mounted_with(self._state, [volume])
@@ -94,7 +96,7 @@ class Layout:
         return self._companions.get(volume, [volume])
 
     def list_together(self, volume: str) -> tuple[str, ...]:
-        """Return the volumes that belong in one group with `volume`; none while it has no data."""
+        """Return the volumes that belong in one group with `volume`, or () while `volume` has no data."""
         node_id = self._state.volumes[volume].node_id
         names = [] if node_id is None else list_with_data(self._state, self.get_companions(volume), node_id)
         return tuple(names) if volume in names else ()
@@ -111,7 +113,10 @@ class Layout:
 
 
 def make_plan(state: State, wall_s: float) -> Plan:
-    """Plan for all volumes with a policy or a group. An error about one leaves out only its group."""
+    """Plan the groups of all volumes that have a policy or a group.
+
+    An error while planning one volume skips only that volume's group.
+    """
     if not state.volume_groups and not any(policy.needs_pool for policy in state.volume_policies.values()):
         return Plan()
     planner = _Planner(state, wall_s)
@@ -133,11 +138,14 @@ class _Planner:
         self._load = Counter(node_id for group in state.volume_groups.values() for node_id in group.mirror_ids)
         self._seen: set[str] = set()
         self._outages: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
-        """By namespace and by the volume that names a group, the mirrors that are down."""
+        """The mirrors that are down, by namespace and then by the volume that names the group."""
         self.plan = Plan()
 
     def look_at_companions(self, volume: str) -> None:
-        """The first container of an empty volume waits until the volumes that it also mounts are in the pool."""
+        """If `volume` has no data yet, plan the volumes that are mounted together with it.
+
+        The first container of an empty volume waits until its other volumes are in the storage pool.
+        """
         if not self._layout.list_together(volume):
             for name in sorted(self._layout.get_companions(volume)):
                 self.look_at(name)
@@ -152,7 +160,7 @@ class _Planner:
         if is_away(state, writer) or any(group.failover or has_lost_writer(state, group) for group in before):
             return
         if moving := next((group for group in before if group.handover is not None), None):
-            # The group stays as it is until the end of the move, unless the move would tear an app's volumes apart.
+            # Leave the group unchanged until the move ends, unless the move would separate an app's volumes.
             is_whole = all(set(names) <= moving.keys.keys() for names in sets) and len(before) == 1
             hosts = self._layout.make_hosts(moving.volumes)
             if cancel := handovers.plan_cancel(state, moving, hosts, is_whole=is_whole):
@@ -171,7 +179,7 @@ class _Planner:
             self.plan.due_at_s = min(self.plan.due_at_s, due_at_s)
 
     def _gather(self, volume: str) -> tuple[list[tuple[str, ...]], list[VolumeGroup]]:
-        """Return the sets of volumes, and the present groups, that must be replaced together with those of `volume`."""
+        """Return the desired volume sets and the existing groups that must be replanned together with `volume`."""
         sets: set[tuple[str, ...]] = set()
         groups: dict[str, VolumeGroup] = {}
         waiting = [volume]
@@ -213,7 +221,7 @@ class _Planner:
         return GroupPlan(volumes, tuple(sorted(mirrors)), self._explain_unfenced(policy, volumes, mirrors, hosts))
 
     def _has_news(self, former: Sequence[VolumeGroup]) -> bool:
-        """Return whether a client that waits for a move may still want to read why it was given up."""
+        """Return whether a move failed so recently that a waiting client may still want to read the reason."""
         until_s = max((group.setback.at_s + handovers.RETRY_S for group in former if group.setback), default=0.0)
         if until_s > self._wall_s:
             self.plan.due_at_s = min(self.plan.due_at_s, until_s)
@@ -233,7 +241,7 @@ class _Planner:
     def _choose_mirrors(self, writer: str, wanted: int, former: Sequence[VolumeGroup], hosts: Hosts) -> list[str]:
         nodes = self._state.nodes
         present = sorted({node_id for group in former for node_id in group.mirror_ids if node_id in nodes})
-        # Of groups that are joined, a node is current only if it has them all.
+        # When groups are merged, a mirror counts as current only if it is current in all of them.
         current = {each for each in present if all(Mirror(each, current=True) in group.mirrors for group in former)}
         current -= {each for each in present for group in former if is_damaged(self._state, group.keys, each)}
         chosen: list[str] = []
@@ -282,7 +290,7 @@ class _Planner:
                 self._outages[self._state.volumes[policy.volume].namespace][policy.volume] = away
 
     def merge_outages(self) -> None:
-        """Leave at most one shortage for the groups of a namespace whose mirrors are down."""
+        """Merge the shortages caused by unreachable mirrors into at most one per namespace."""
         for namespace, down in self._outages.items():
             names, has_other_alert = sorted(down), has_lone_copy(self._state, namespace)
             if len(names) == 1 and not has_other_alert:
@@ -291,7 +299,8 @@ class _Planner:
                 del self.plan.shortages[name]
             if has_other_alert:
                 continue
-            # Groups fail over one after another, and a new subject would notify the receivers again.
+            # Keep the existing alert's subject. Groups fail over one by one, and a new subject would notify receivers
+            # again.
             subject = max(names, key=lambda name: AlertKind.COPY_MISSING.id_of(name) in self._state.alerts)
             more = f" and {len(names) - _MOST_NAMED} more" if names[_MOST_NAMED:] else ""
             nodes = sorted({node_id for away in down.values() for node_id in away})

@@ -1,4 +1,7 @@
-"""Adds the first replica to pooled volumes whose number of copies Hivemind chose, once the cluster is large enough."""
+"""Automatically adds a first mirror to single-copy volumes once the cluster is large enough.
+
+This applies only to volumes in the storage pool whose number of copies was chosen by Hivemind, not by a user.
+"""
 
 from __future__ import annotations
 
@@ -28,15 +31,18 @@ from runtime.volumes.gateway import POOL_ROOM, USAGE
 from runtime.volumes.results import VolumeError
 
 RETRY_S, _RETRY_FACTOR = 60.0, 50
-"""The least pause after a problem, and its ratio to the attempt's duration, since an attempt walks all files."""
+"""The minimum retry delay, and the ratio of the delay to the failed attempt's duration.
+
+The delay scales because each attempt walks all files of the volume.
+"""
 SPARE_FACTOR, SPARE_BYTES = 1.25, 512 << 20
-"""A replica that nobody asked for must leave room for its snapshots, and for the node's own volumes."""
+"""Free-space margin for an automatic replica: it must leave space for its snapshots and the node's own volumes."""
 _FILE_OVERHEAD_BYTES = 4096
 _PAUSE_S = 1.0
 
 
 class ReplicaGrowth:
-    """Runs on every node, and acts only on the leader."""
+    """Controller that adds a first mirror to eligible volumes. Runs on every node, but acts only on the leader."""
 
     def __init__(self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes) -> None:
         self._fsm = fsm
@@ -44,7 +50,7 @@ class ReplicaGrowth:
         self._raft = raft
         self._nodes = nodes
         self._retry_at_s: dict[tuple[str, frozenset[str]], float] = {}
-        """By volume, and the nodes that were tried."""
+        """Earliest time of the next attempt, keyed by the volume and the set of nodes that were tried."""
 
     async def run(self) -> None:
         await while_leading(self._raft, lambda _term: self._lead())
@@ -60,7 +66,7 @@ class ReplicaGrowth:
             await trio.sleep(_PAUSE_S)
 
     async def grow(self) -> None:
-        """Add the replicas that are due, or record why not."""
+        """Add a mirror to each eligible volume, or record why that is not possible."""
         self._retry_at_s = {key: at_s for key, at_s in self._retry_at_s.items() if at_s > trio.current_time()}
         for name in _list_waiting(self._fsm.state):
             await trio.lowlevel.checkpoint()
@@ -71,7 +77,10 @@ class ReplicaGrowth:
                     await try_command(self._proposer, DelayReplica(name, problem))
 
     async def _try_adding(self, state: State, name: str) -> str | None:
-        """Return the problem to show; "" if there is none, and None if this is not the time to decide."""
+        """Try to add a mirror to the volume, and return the problem to show to users.
+
+        Return "" if there is no problem, and None if the decision has to wait.
+        """
         layout = Layout(state)
         volumes = layout.list_together(name) if name in state.volumes else ()
         if volumes[:1] != (name,) or not may_add_replica(state, volumes):
@@ -89,9 +98,9 @@ class ReplicaGrowth:
         allowed = [node for node in ready.values() if hosts.may_hold(node)]
         targets = [node for node in allowed if not hosts.explain_unfit(node)]
         if not targets:
-            # An app that its user has pinned to one node lacks nothing.
+            # An app that its user has pinned to one node is not a problem to report.
             return hosts.explain_unfit(allowed[0]) if allowed else ""
-        # The free space of a node that is receiving a full copy says too little.
+        # Skip nodes that are receiving a full copy, because their free space is misleading.
         busy = {each.node_id for group in state.volume_groups.values() for each in group.mirrors if not each.current}
         idle = [node for node in targets if node.id not in busy]
         attempt = name, frozenset(node.id for node in idle)
@@ -103,7 +112,7 @@ class ReplicaGrowth:
         return problem if len(idle) == len(targets) else None
 
     async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node], hosts: Hosts) -> str:
-        """Return why no replica was added; "" if one was."""
+        """Add a mirror on the best target that has enough free space. Return "" on success, or else the reason."""
         try:
             usages = [await self._nodes.call(writer.id, USAGE, name) for name in volumes]
         except VolumeError as error:

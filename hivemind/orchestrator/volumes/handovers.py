@@ -1,4 +1,8 @@
-"""Begins the moves of groups for drains, for room and into the pool, and gives up those that cannot end."""
+"""Plans handovers: controlled moves of a volume group, with its apps, to a new writer node.
+
+A handover starts when the writer is drained, when it lacks capacity after a failover, or to move volumes into the
+node's storage pool. Handovers that cannot finish are cancelled.
+"""
 
 from __future__ import annotations
 
@@ -28,25 +32,28 @@ from consensus.store.state import State
 from hivemind.orchestrator.volumes.hosts import Hosts
 
 RETRY_S = 60.0
-"""The pause before a move that was given up is tried again. Each attempt may stop the apps for a moment."""
+"""Delay before a cancelled move is retried. Each attempt may briefly stop the apps."""
 _LOOK_S = 2.0
 
 
 def plan_begin(
     state: State, group: VolumeGroup, hosts: Hosts, wall_s: float
 ) -> tuple[BeginHandover | DelayHandover | None, float]:
-    """Return the handover that the group needs now, or why a drain gets none, and the Unix time to look again."""
+    """Return the command that starts a needed handover, if any, and the Unix time at which to check again.
+
+    If a drain needs a handover but is blocked, the command records the blocker instead.
+    """
     writer, first, setback = state.nodes[group.writer], group.volumes[0], group.setback
     if group.handover is not None or writer.status is not NodeStatus.READY:
         return None, math.inf
     is_leaving = writer.draining or writer.evacuated
     if setback is not None and setback.reason == "drain" and not is_leaving:
-        # It must neither delay the next drain, nor be shown as its obstacle.
+        # Clear the old failure, so that it neither delays the next drain nor is shown as its blocker.
         return DelayHandover(group.id, group.epoch, ""), math.inf
     has_copies = merge_policies(state, group.volumes).copies > 1
     outside = [name for name in group.volumes if not is_in_pool(state, name)]
     if outside:
-        # The apps could not start again on a node that takes no tasks.
+        # The apps could not restart on a node that is not schedulable.
         is_due = writer.schedulable and can_have_pool(state, writer.id)
         is_due &= has_copies or any(belongs_in_pool(state, name) for name in outside)
         options = [BeginHandover(first, writer.id, "pool")] if is_due else []
@@ -54,7 +61,7 @@ def plan_begin(
         targets = list_targets(state, group, hosts)
         if problem := explain_unavailable(state, group) if targets else _explain_no_target(state, group, hosts):
             is_known = setback is not None and (setback.to, setback.problem) == ("", problem)
-            # The health of replicas and the room on nodes change without a new plan.
+            # Poll, because replica health and node capacity change without triggering a new plan.
             return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _LOOK_S
         options = [BeginHandover(first, node_id, "drain") for node_id in targets]
     elif _lacks_room_after_failover(state, group, hosts):
@@ -68,7 +75,7 @@ def plan_begin(
 
 
 def _lacks_room_after_failover(state: State, group: VolumeGroup, hosts: Hosts) -> bool:
-    """Return whether the apps cannot start on the writer, which a failover has chosen for its data."""
+    """Return whether a failover promoted a node that has the data but cannot start the group's apps."""
     if group.promotion is None or group.promotion.node_id != group.writer or list_placed_users(state, group):
         return False
     writer = state.nodes[group.writer]
@@ -77,7 +84,10 @@ def _lacks_room_after_failover(state: State, group: VolumeGroup, hosts: Hosts) -
 
 
 def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom | None:
-    """Return the news whether the group's apps could start on another node, so that users know before a failover."""
+    """Return a command that records whether the group's apps could start on another node, if that changed.
+
+    This warns users before a failover happens.
+    """
     if state.feature_level < WRITERS_STAY_UP:
         return None
     is_stuck = group.fence == "armed" and not list_targets(state, group, hosts)
@@ -86,7 +96,10 @@ def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom |
 
 
 def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
-    """Return the nodes that could become the writer now: mirrors, the best ones first, or else any other node."""
+    """Return the nodes that could become the writer now.
+
+    These are the suitable mirrors, best first. If no mirror is suitable, return at most one other node.
+    """
 
     def rank(mirror: Mirror) -> tuple[object, ...]:
         harms_database, is_foreign = hosts.rank_architecture(mirror.node_id)
@@ -105,7 +118,7 @@ def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
 
 
 def list_free_hosts(state: State, group: VolumeGroup, hosts: Hosts) -> Iterator[Node]:
-    """Yield the nodes that could get a further copy of the group now."""
+    """Yield the nodes that could receive an additional copy of the group now."""
     taken = (group.writer, *group.mirror_ids)
     for _, node in sorted(state.nodes.items()):
         if node.id not in taken and node.schedulable and hosts.may_hold(node):
@@ -120,7 +133,7 @@ def _explain_no_target(state: State, group: VolumeGroup, hosts: Hosts) -> str:
 
 
 def explain_unavailable(state: State, group: VolumeGroup) -> str:
-    """Say which app's `min_available` does not let the group's replicas stop now; "" if none."""
+    """Return why an app's `min_available` forbids stopping the group's replicas now, or "" if none does."""
     serving = [task for task in list_group_tasks(state, group) if task.wanted and state.serves(task)]
     for name in sorted({task.app for task in serving}):
         app = state.apps.get(name)
@@ -142,7 +155,10 @@ def explain_unavailable(state: State, group: VolumeGroup) -> str:
 
 
 def _stops_no_later(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
-    """One plan may begin several handovers, so groups that wait for a drain go in the order of their ids."""
+    """Return whether the apps of `other` stop before, or together with, the apps of `group`.
+
+    One plan may start several handovers, so groups that wait for a drain are ordered by id.
+    """
     if other.id == group.id or other.handover is not None:
         return True
     writer = state.nodes.get(other.writer)
@@ -151,7 +167,10 @@ def _stops_no_later(state: State, other: VolumeGroup, group: VolumeGroup) -> boo
 
 
 def plan_cancel(state: State, group: VolumeGroup, hosts: Hosts, *, is_whole: bool) -> CancelHandover | None:
-    """Return the end of a handover that cannot or need not go on. `is_whole`: no app mounts the group with others."""
+    """Return a command that cancels the group's handover if it cannot finish or is no longer needed.
+
+    `is_whole` is true if no app mounts the group's volumes together with volumes outside the group.
+    """
     handover = group.handover
     if handover is None:
         return None

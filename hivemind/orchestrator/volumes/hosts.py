@@ -1,4 +1,4 @@
-"""Which nodes may have a copy of a group of volumes, and which could run its apps."""
+"""Node eligibility for replicated volumes: which nodes may store a volume group, and which can run its apps."""
 
 from __future__ import annotations
 
@@ -33,11 +33,14 @@ from hivemind.orchestrator.scheduler.filters import (
 )
 
 _FOR_DATA = (Untainted, BelongsTo, RunsImage, MatchesAffinity, UnreadableAffinity)
-"""Users keep an app off nodes for lasting reasons, such as the country, which also hold for its data."""
+"""Scheduler filters that also apply to an app's data.
+
+They express permanent constraints, such as the country in which the app must run.
+"""
 
 
 class Hosts:
-    """Judges nodes for one group. `specs` are those of the apps and jobs that mount its `volumes`."""
+    """Evaluates nodes as hosts for one volume group. `specs` are the apps and jobs that mount `volumes`."""
 
     def __init__(
         self, state: State, volumes: Collection[str], specs: Iterable[WorkloadSpec], reserved: ReservedCache
@@ -54,19 +57,23 @@ class Hosts:
         self._filters = [_list_filters(state, spec) for spec in self._specs]
 
     def rank_architecture(self, node_id: str) -> tuple[bool, bool]:
-        """Return whether the node's architecture is not the writer's: first for a database, and then for any data."""
+        """Return a sort key that penalizes nodes whose CPU architecture differs from the writer's.
+
+        The first element is true if the architecture differs and the group holds a database. The second is true
+        whenever it differs.
+        """
         differs = is_foreign(self._state, self._state.volumes[min(self._volumes)].node_id, node_id)
         return differs and has_database(self._state, self._volumes, self._specs), differs
 
     def may_hold(self, node: Node) -> bool:
-        """Return whether the group's data may be on the node, whatever its present status."""
+        """Return whether the node is allowed to store the group's data, regardless of the node's current status."""
         if not can_have_pool(self._state, node.id) or not node.belongs_to(self._tenant):
             return False
         candidate = self._make_candidate(node)
         return all(rule.check(candidate) for rules in self._filters for rule in rules if isinstance(rule, _FOR_DATA))
 
     def explain_tied(self) -> str:
-        """Say why no other node can take the writer's place, however much room it has; "" if one can."""
+        """Return why the group is pinned to its current writer regardless of capacity, or "" if it can move."""
         state = self._state
         if name := next((spec.name for spec in self._specs if spec.is_global), ""):
             return f"{short(name)} is a global app, so each node has data of its own"
@@ -74,7 +81,7 @@ class Hosts:
         return explain_spread(state, self._volumes, state.nodes) or min(directories, default="")
 
     def _find_directory(self, spec: AppSpec) -> str:
-        """Say which directory of the writer the app needs; "" if none."""
+        """Return a message naming a host-path volume on the writer that the app needs, or "" if there is none."""
         writer = self._state.volumes[min(self._volumes)].node_id
         for mount in spec.all_volumes:
             volume = self._state.volumes.get(mount.name)
@@ -83,7 +90,7 @@ class Hosts:
         return ""
 
     def explain_unfit(self, node: Node) -> str:
-        """Say why the group's apps could not start on the node now; "" if they could."""
+        """Return why the group's apps could not start on the node now, or "" if they could."""
         if tie := self.explain_tied():
             return tie
         if not node.belongs_to(self._tenant):

@@ -1,4 +1,8 @@
-"""Keeps the groups of volumes as their policies say while this node leads, and answers requests for leases."""
+"""The leader's controller for replicated volumes.
+
+It reconciles volume groups with their replication policies, fails over lost writers, and grants the leases that allow a
+writer (the node with the live data) to keep serving.
+"""
 
 from __future__ import annotations
 
@@ -46,13 +50,16 @@ from runtime.volumes.results import VolumeError, VolumeUnreachable
 log = structlog.get_logger()
 
 LOOK_AGAIN_S = 1.0
-"""The pause after a proposal that failed, and between the questions to the mirrors of a failover that waits."""
+"""Delay after a failed proposal, and poll interval for the mirrors while a failover is waiting."""
 _LEAST_PAUSE_S = 0.05
 _CONFIRM_S = 1.5
 
 
 class VolumeKeeper:
-    """Runs on every node, and acts only on the leader. `proposer` submits to this node's Raft only."""
+    """Reconciles volume groups, runs failovers and grants writer leases.
+
+    Runs on every node, but acts only on the leader. `proposer` must submit only to this node's Raft instance.
+    """
 
     def __init__(
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
@@ -66,7 +73,10 @@ class VolumeKeeper:
         nodes.serve(LEASE, self._grant)
 
     async def run(self, *, safe_mode: bool = False) -> None:
-        """Run until cancelled. In safe mode only leases are granted, without which the writers would stop serving."""
+        """Run until cancelled.
+
+        In safe mode, only grant leases, because writers would stop serving without them.
+        """
         await while_leading(self._raft, lambda _term: self._lead(safe_mode))
 
     async def _lead(self, safe_mode: bool) -> None:
@@ -95,7 +105,10 @@ class VolumeKeeper:
         return leases.grant(self._fsm.state, request.node_id, request.copies, trio.current_time())
 
     async def _bound_lags(self, leases: Leases, request: LeaseRequest) -> None:
-        """Let the log have bounds that hold for the requested leases. Raises VolumeUnreachable."""
+        """Commit replication lag bounds that are valid for the requested leases.
+
+        Raises `VolumeUnreachable` if the bounds cannot be committed.
+        """
         state = self._fsm.state
         if state.feature_level < WRITERS_STAY_UP:
             return
@@ -125,7 +138,7 @@ class VolumeKeeper:
             await trio.sleep(pause_s)
 
     async def _plan(self, state: State, leases: Leases) -> tuple[list[AnyCommand], float]:
-        """Return the commands, and when to plan again although nothing changes, in Unix seconds."""
+        """Return the commands to propose, and the Unix time at which to plan again even if nothing changes."""
         leases.forget_deleted(state)
         if len(state.apps) + len(state.tasks) < THREAD_FROM_SIZE or not state.volume_policies:
             plan = make_plan(state, self._wall_s())
@@ -177,12 +190,13 @@ class VolumeKeeper:
                 await self._fsm.wait_for_change(**_select_writers(self._fsm.state))
 
     async def _fail_over(self, group_id: str, leases: Leases) -> None:
-        """Return when the group is gone, or has a writer again."""
+        """Drive a group's failover until the group has a writer again or is deleted."""
         while (group := (state := self._fsm.state).volume_groups.get(group_id)) is not None:
             is_lost, failover = has_lost_writer(state, group), group.failover
             if not is_lost and failover is None:
                 return
-            # A daemon that was only killed gets leases until its last one has ended, so its apps go on undisturbed.
+            # If only the daemon was killed, it can renew its lease until the last one expires, so its apps keep
+            # running.
             waits = group.fence != "off" and (failover is not None or is_away(state, group.writer))
             until_s = leases.compute_end_s(group) if waits else -math.inf
             if failover is not None and not is_lost:
@@ -225,7 +239,7 @@ class VolumeKeeper:
         return answers
 
     async def _take_over(self, state: State, group: VolumeGroup, failover: Failover, choice: Choice) -> str:
-        """Make the chosen copy the writer. Return the problem of its node; "" if it has none."""
+        """Promote the chosen mirror to writer. Return why its node could not be prepared, or ""."""
         node_id = choice.promotion.node_id
         guarded = failover.id if state.feature_level >= WRITERS_STAY_UP else 0
         request = PrepareRequest(group=group.id, epoch=group.epoch, rounds=choice.rounds, failover=guarded)
@@ -243,7 +257,10 @@ class VolumeKeeper:
         return ""
 
     async def _ask_lossless(self, state: State, group: VolumeGroup, choice: Choice) -> tuple[str, ...]:
-        """Return the databases that lose nothing. With an order, a mirror takes over also if it lacks their WAL."""
+        """Return the databases that lose no commits if the chosen mirror is promoted.
+
+        In a manually requested failover, a mirror is promoted even if it lacks a database's WAL.
+        """
         node_id = choice.promotion.node_id
         confirmed = list_confirmed_databases(state, group, node_id)
         if not confirmed or state.feature_level < OBSERVED_DATABASES:

@@ -1,7 +1,10 @@
-"""The leases that one term of leadership has granted. Times are those of this node's monotonic clock.
+"""Tracks the writer leases for replicated volumes that the leader has granted in the current Raft term.
 
-A writer counts its lease from before its request. The leader confirms that it still leads after it has got the
-request, so a lease of an earlier term ends no later than one that was granted at the beginning of this term.
+A writer (the node with a volume's live data) may serve only while it holds a lease, so a failover is safe once the
+lease has expired. All times are on this node's monotonic clock.
+
+The writer measures its lease from before it sent the request, and the leader confirms its leadership after receiving
+the request. A lease from an earlier term therefore expires no later than a lease granted at the start of this term.
 """
 
 from __future__ import annotations
@@ -15,32 +18,35 @@ from consensus.queries.volume_groups import find_group, merge_policies
 from consensus.store.state import State
 
 _CALM_S = 10.0
-"""How long a lag must have been low before it gets a bound. This keeps a late request from setting one, and the log
-from following each slow round."""
+"""How long replication lag must stay low before a lag bound is recorded.
+
+This prevents a delayed request from setting a bound, and avoids a Raft entry for every slow replication round.
+"""
 
 
 class Leases:
-    """`began_s`: a time at which this node already led."""
+    """The writer leases granted in one Raft term. `began_s` is a time at which this node was already the leader."""
 
     def __init__(self, began_s: float) -> None:
         self._began_s = began_s
         self._granted_s: dict[str, float] = {}
         self._low_since_s: dict[str, dict[str, float]] = {}
-        """By group and mirror, since when the lag has been within `max_loss`."""
+        """The time since which the lag has been within `max_loss`, by group and then by mirror."""
 
     def choose_bounds(
         self, state: State, group: VolumeGroup, lags: Mapping[str, float], now_s: float
     ) -> dict[str, float]:
-        """Return the `lag_bounds` that the group needs before its writer, which reports `lags`, gets a lease."""
+        """Return the `lag_bounds` to commit before the group's writer, which reports `lags`, is granted a lease."""
         max_loss_s, before = merge_policies(state, group.volumes).max_loss_s, self._low_since_s.get(group.id, {})
         low = (each for each in group.mirror_ids if lags.get(each, math.inf) + RENEW_S <= max_loss_s)
         self._low_since_s[group.id] = since_s = {each: before.get(each, now_s) for each in low}
         return {each: max_loss_s for each in since_s if each in group.lag_bounds or now_s - since_s[each] >= _CALM_S}
 
     def grant(self, state: State, node_id: str, copies: Mapping[str, str], now_s: float) -> dict[str, float]:
-        """Return the seconds by engine name for those of `copies` (volumes by engine name) that may go on serving.
+        """Grant leases for the copies that may keep serving, and return the durations in seconds by engine name.
 
-        `state` must have all entries that were committed when the request arrived.
+        `copies` maps the container engine's volume names to Hivemind's. `state` must include all entries that were
+        committed when the request arrived.
         """
         granted = {}
         for engine_name, name in copies.items():
@@ -57,11 +63,16 @@ class Leases:
         self._low_since_s = {key: each for key, each in self._low_since_s.items() if key in state.volume_groups}
 
     def compute_end_s(self, group: VolumeGroup) -> float:
-        """Return when the kernel of an armed group's writer has stopped its traffic, unless it gets a further lease."""
+        """Return when the writer's lease expires unless renewed. If the fence is armed, its traffic is blocked by
+        then.
+        """
         return max(self._find_last_s(group), self._began_s) + group.lease_s * CLOCK_RATIO
 
     def compute_last_alive_s(self, group: VolumeGroup) -> float:
-        """Return the latest time at which a writer that has died can have served: it would have asked again."""
+        """Return the latest time at which a dead writer can still have been serving.
+
+        After that time, a live writer would have requested a renewal.
+        """
         if group.long_lease_s:
             return self.compute_end_s(group)
         return max(self._find_last_s(group) + RENEW_S, self._began_s)

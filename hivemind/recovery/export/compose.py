@@ -1,7 +1,7 @@
-"""Translates the apps and jobs of a recovery point into a compose project. Pure.
+"""Translate the apps and jobs of a recovery point into a Docker Compose project. Does no I/O.
 
-The specs are used instead of the original compose file. They include later changes, generated passwords and image
-digests, and they also exist for Helm releases and single apps.
+The translation starts from the specs rather than the original compose file. The specs include later changes, generated
+passwords and image digests, and they also exist for Helm releases and standalone apps.
 """
 
 from __future__ import annotations
@@ -47,7 +47,10 @@ _ONLY_IN_CLUSTERS = (
     "update_strategy", "rebalance", "autoscale", "image_volumes", "endpoint_mode", "virtual_services", "image_updates",
     "database", "without_copy",
 )  # fmt: skip
-"""Any field in none of these three lists is reported to the user if it is set, so a new one is never lost silently."""
+"""The spec fields that are meaningful only in a cluster, and are dropped.
+
+A set field that is in none of these three lists is reported to the user, so a new field is never lost silently.
+"""
 _HOST_ACCESS = ("privileged", "cap_add", "devices", "security_opt", "pid", "ipc")
 _FACT = re.compile(r"\$\((\w+)\)")
 
@@ -60,17 +63,17 @@ class ProjectFile(Struct, frozen=True):
 
 
 class ComposeProject:
-    """The constructor raises ValueError for impossible values.
+    """The compose project for a stack's saved contents. The constructor raises ValueError for invalid values.
 
     Args:
-        filled: the volumes whose files are in the folder VOLUMES. The others start empty.
-        images: the local tag of each image that only the cluster had.
+        filled: the volumes whose files are exported to the folder VOLUMES. All others start empty.
+        images: maps each image that only the cluster had to its local tag.
 
     Attributes:
         document: the contents of the compose file.
-        files: the secrets and config files that it mounts, by relative path.
-        sub_paths: the parts of volumes that it mounts, as pairs of volume and path.
-        notes: how the project differs from the stack.
+        files: the secrets and config files that the project mounts, by relative path.
+        sub_paths: the volume subpaths that it mounts, as (volume, path) pairs.
+        notes: messages that describe how the project differs from the stack.
     """
 
     def __init__(self, name: str, contents: StackContents, filled: Collection[str], images: Mapping[str, str]) -> None:
@@ -86,7 +89,7 @@ class ComposeProject:
             for app, spec in contents.apps.items()
             if (spec.replicas or spec.is_global or app in contents.stopped) and app not in contents.finished
         }
-        # Capitals keep these names apart from those of apps.
+        # The upper-case suffix cannot collide with an app's name.
         jobs = {f"{key}-JOB" if key in contents.apps else key: job for key, job in contents.jobs.items()}
         specs = contents.apps | {key: job.task_spec for key, job in jobs.items()}
         self._networks = _plan_networks(specs.values())
@@ -151,7 +154,7 @@ class ComposeProject:
             if (port := spec.port_of(route)) is None:
                 self.notes.append(f"{name}: the redirect of {route.address} is not exported.")
                 continue
-            # Only on loopback: the route may have had a login, and it had TLS.
+            # Publish on loopback only, because the route had TLS and may have required a login.
             routed[port] = routed.get(port) or next(self._free_ports)
             url = f"{'https' if route.scheme == 'https' else 'http'}://127.0.0.1:{routed[port]}"
             guard = ", without its access restrictions" if route.is_guarded or route.allow_from else ""
@@ -208,7 +211,7 @@ class ComposeProject:
         return service
 
     def _translate_data(self, name: str, container: Container) -> tuple[dict[str, str], list[Service]]:
-        """Return the variables and the mounts for a container's secrets and config files."""
+        """Return the environment variables and the mounts for a container's secrets and config files."""
         variables, mounts = {}, list[Service]()
         for kind, mount in mounted(container):
             saved = (self._contents.secrets if kind == "secret" else self._contents.configs).get(mount.name)
@@ -254,7 +257,7 @@ class ComposeProject:
             return _describe_bind(f"/{(volume.path or '').strip('/')}{below}", mount.mount_path, read_only=read_only)
         if volume is not None and volume.type == "ephemeral":
             return {"type": "tmpfs", "target": mount.mount_path}
-        # Docker cannot mount a path that an empty volume lacks, so each path becomes a volume.
+        # Docker cannot mount a subpath of an empty volume, so each subpath becomes its own volume.
         empty = self._mount_empty(name_from(mount.name + below), mount.mount_path)
         return empty | _drop_empty({"read_only": read_only})
 
@@ -264,7 +267,10 @@ class ComposeProject:
 
 
 def _plan_networks(specs: Collection[AppSpec]) -> dict[str, Service]:
-    """A network is internal if an internal app joins it. Apps without networks join all that they may."""
+    """Return the compose networks. A network is internal if any internal app joins it.
+
+    Apps that name no network join every network that they are allowed to.
+    """
     networks: dict[str, Service] = {}
     for spec in sorted(specs, key=lambda each: each.internal):
         for name in spec.networks or ["INTERNAL" if spec.internal else "default"]:
@@ -303,7 +309,7 @@ def _drop_empty(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _escape(value: Any) -> Any:
-    """Compose would replace ``$NAME`` in any value with a variable of the user's shell."""
+    """Recursively escape ``$``, because Compose would replace ``$NAME`` with a variable from the user's shell."""
     if isinstance(value, dict):
         return {key: _escape(each) for key, each in value.items()}
     if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""Lists the recovery points of a location, and chooses one."""
+"""List the recovery points in a backup location, and choose the one to export."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ from runtime.volumes.backups.stored_pieces import read_stored
 
 _SHOWN_NAMES = 10
 _LAST_SECOND = 253_402_300_799
-"""Of the year 9999."""
+"""The Unix time of the last second of the year 9999."""
 
 
 async def find_points(
     location: Location, passphrase: Passphrase, name: str | None = None
 ) -> tuple[list[Point], list[str]]:
-    """Return the points of `name` or of all, each name's default first, and why some folders cannot be listed.
+    """Return the recovery points of `name` (default: all), and errors for folders that cannot be listed.
 
-    Raises ExportError.
+    For each name, its default recovery point comes first. Raises ExportError.
     """
     try:
         folders = ["", *sorted(filter(None, await location.open().list_folders()))]
@@ -124,7 +124,7 @@ def _explain_stack_doubt(listing: PointListing) -> str:
 async def _find_stack_wal(
     repository: Repository, points: Sequence[RecoveryPoint], passphrase: Passphrase
 ) -> list[WalPoint]:
-    """`points` are those of one stack in one incarnation."""
+    """Find the WAL recovery points based on `points`, which must all belong to one stack of one cluster."""
     open_folder = partial(repository.open_folder, WAL, points[0].name, incarnation=points[0].incarnation)
     found: list[WalPoint] = []
     for volume in await open_folder().list_folders():
@@ -195,7 +195,7 @@ async def _list_sizes(store: BackupStore) -> dict[str, int]:
 
 
 async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
-    """Return the point that is one file. Its contents say what it is, since it may have any name.
+    """Open a single backup file as a recovery point. Its kind is detected from its contents, not its name.
 
     Raises ExportError, OSError.
     """
@@ -223,9 +223,9 @@ async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
 
 
 def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point]:
-    """Return the points whose ids contain `wanted`, or whose kind it is; for a time, each name's newest until then.
+    """Filter recovery points by `wanted`: a kind, a full or partial ID, or a time.
 
-    Raises ExportError if there is none.
+    For a time, return each name's newest point at or before it. Raises ExportError if nothing matches.
     """
     if wanted is None:
         return points
@@ -242,7 +242,7 @@ def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point
 
 
 def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
-    """Return the one point that the user means, by default the newest. Raises ExportError."""
+    """Return the single recovery point that `wanted` selects, by default the newest. Raises ExportError."""
     wanted = None if wanted == "latest" else wanted
     points = select_points(points, wanted)
     if len(names := sorted({each.summary.name for each in points})) > 1:

@@ -1,4 +1,4 @@
-"""Exports the images of a recovery point, and the folders of a project."""
+"""Export the container images and project folders that are stored with a recovery point."""
 
 from __future__ import annotations
 
@@ -24,13 +24,16 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class StoredImages:
-    """The images of a recovery point. Methods raise StoreError, and OSError for their output."""
+    """Reads a recovery point's images from the repository.
+
+    Methods raise StoreError, or OSError when writing output.
+    """
 
     def __init__(self, repository: Repository) -> None:
         self._blobs = ImageBlobs(repository)
 
     async def find(self, contents: StackContents, image: str) -> Manifest | None:
-        """Return an image's manifest, preferably for this machine; None if it is from another registry."""
+        """Return an image's manifest, preferring this machine's architecture, or None for an external image."""
         if digest_in(image):
             version = found_version(iter(contents.images), image)
         else:
@@ -66,7 +69,10 @@ class StoredImages:
                 write(piece)
 
     async def save(self, by_tag: Mapping[str, Sequence[str]], folder: Path) -> None:
-        """Fill an empty folder with an archive for ``docker load``. `by_tag` has each configuration and its layers."""
+        """Fill an empty folder with the contents of a ``docker load`` archive.
+
+        `by_tag` maps each tag to the digests of its config and its layers.
+        """
         for digest in {digest for digests in by_tag.values() for digest in digests}:
             with create_file(folder / name_blob(digest)) as write:
                 await self.copy(digest, write)

@@ -1,4 +1,4 @@
-"""The passphrase for the objects in a location, and the errors of reading them."""
+"""Unlock the encrypted objects in a backup location with a passphrase, and translate read errors."""
 
 from __future__ import annotations
 
@@ -19,14 +19,17 @@ from runtime.volumes.results import ArchiveRefused, VolumeError
 
 
 class Passphrase:
-    """The forms of a passphrase to try, from `list_passphrases`; none if the user gave no file."""
+    """The variants of the user's passphrase to try, from `list_passphrases`.
+
+    Empty if no passphrase file was given.
+    """
 
     def __init__(self, forms: Sequence[bytes]) -> None:
         self._forms = list(forms)
         self._text = forms[0] if forms else None
 
     async def unlock(self, location: Location) -> Repository | None:
-        """Return the backup repository at a location; None if it has none. Raises StoreError."""
+        """Unlock and return the backup repository at a location, or None if there is none. Raises StoreError."""
         try:
             await read_key_file(location)
         except NoRepository:
@@ -42,7 +45,10 @@ class Passphrase:
         return await Repository.unlock(location, text)
 
     async def match(self, store: BackupStore, name: str) -> bytes:
-        """Return the form that opens the start of an encrypted object. Raises ExportError, StoreError, VolumeError."""
+        """Return the passphrase variant that decrypts the start of an object.
+
+        Raises ExportError, StoreError or VolumeError.
+        """
         if not self._forms:
             raise ExportError(f"{name} is encrypted; --passphrase-file is required")
         for form in self._forms:
@@ -56,10 +62,10 @@ class Passphrase:
 
 @contextmanager
 def reading(name: str) -> Iterator[None]:
-    """Raise the errors of a store, and of damaged contents, as ExportError."""
+    """Translate storage errors and corruption errors in the block to ExportError."""
     try:
         yield
-    # tarfile passes odd numbers and names in headers on to the system.
+    # tarfile passes invalid numbers and names from headers on to the system, which raises these errors.
     except (ArchiveError, ArchiveRefused, ValueError, OverflowError) as error:
         raise ExportError(f"{name} is damaged: {error}") from error
     except (StoreError, VolumeError) as error:

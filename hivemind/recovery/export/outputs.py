@@ -1,4 +1,4 @@
-"""Creates the files and directories of an export only once they are complete. It never replaces any."""
+"""Create the files and directories of a backup export atomically, without ever overwriting existing ones."""
 
 from __future__ import annotations
 
@@ -29,8 +29,11 @@ def create_file(path: Path) -> Iterator[Write]:
 
 
 def set_metadata(path: Path, facts: FileFacts) -> None:
-    """As in an exported directory, set-ID bits are left out, and only root keeps the owner."""
-    # A file system without owners or modes does not fail the export.
+    """Apply a file's saved mode, owner and mtime.
+
+    As in an exported directory, setuid and setgid bits are dropped, and the owner is set only when running as root.
+    """
+    # Do not fail on a file system that has no owners or modes.
     with suppress(PermissionError):
         if sys.platform != "win32" and os.geteuid() == 0:
             os.chown(path, facts.uid, facts.gid)
@@ -41,7 +44,7 @@ def set_metadata(path: Path, facts: FileFacts) -> None:
 
 @contextmanager
 def create_directory(path: Path) -> Iterator[Path]:
-    """Yield an empty directory that no other user can reach until it becomes `path`."""
+    """Yield an empty private directory, and rename it to `path` when the block succeeds."""
     if sys.platform != "linux":
         raise ExportError("owners, links and attributes of files need Linux: use `--to -` for a tar, or `--file`")
     refuse_existing(path)
@@ -50,7 +53,7 @@ def create_directory(path: Path) -> Iterator[Path]:
         unfinished.mkdir(0o700)
         yield unfinished
         refuse_existing(path)
-        # Only root can move a directory that is read-only.
+        # Make the directory writable first, because only root can move a read-only directory.
         mode = unfinished.stat().st_mode
         unfinished.chmod(0o700)
         unfinished.rename(path)

@@ -1,4 +1,4 @@
-"""What every kind of recovery point can do."""
+"""The interface that every kind of recovery point implements for ``hivemind backup export``."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ Write = Callable[[bytes], object]
 
 
 class ExportError(Exception):
-    """The message is for the user."""
+    """A backup export failed. The message is meant for the user."""
 
 
 class Summary(Struct, frozen=True, kw_only=True):
-    """What the names in a location say of a recovery point.
+    """A summary of a recovery point, derived from the object names in its location.
 
     Attributes:
-        name: of what was backed up; a stack or a schedule.
-        point: tells it from the others of that name.
-        at_s: the Unix time of its data. With `first_s`, it restores each second from that one on.
-        size_bytes: how much an export reads.
+        name: the stack or the backup schedule that it belongs to.
+        point: its ID among the recovery points with that name.
+        at_s: the Unix time of its data. If `first_s` is set, any second from `first_s` to `at_s` can be restored.
+        size_bytes: the number of bytes that an export reads.
     """
 
     name: str
@@ -36,7 +36,7 @@ class Summary(Struct, frozen=True, kw_only=True):
 
 
 class FileFacts(Struct, frozen=True):
-    """What an exported file keeps. `mtime_ns` is None if the backup has no time for it."""
+    """The metadata that an exported file keeps. `mtime_ns` is None if the backup does not record it."""
 
     mode: int
     uid: int
@@ -45,17 +45,20 @@ class FileFacts(Struct, frozen=True):
 
 
 class Point(ABC):
-    """A recovery point. Methods raise ExportError, and OSError for their output.
+    """A recovery point that can be verified and exported.
 
-    Each one reads to the checksum, so what it has passed on is good only once it has returned. `doubt` says why it
-    should not be chosen by default. Unless it `is_automatic`, it is chosen only by its id or kind.
+    Methods raise ExportError, or OSError when writing output.
+
+    Each method verifies the checksum at the end, so its output is valid only after it has returned.
 
     Attributes:
-        describe_alternatives: names the points of other clusters that a selection by time could have meant.
-        warn_of_absent: returns a warning if a newer point, up to the given time, has no manifest.
-        newer_commits: a note about archived database commits that this point lacks, or "".
-        salvages: whether to pass over the files that are damaged, where the format allows that.
-        damaged_files: the paths of those that were found, as keys. Only a stack has any.
+        doubt: why this point should not be chosen by default, or "".
+        is_automatic: whether it may be chosen by default or by time. If not, only its ID or kind selects it.
+        describe_alternatives: describes the points of other clusters that a selection by time could also have meant.
+        warn_of_absent: returns warnings if a newer point, up to the given time, has no manifest.
+        newer_commits: a note about archived database commits that this point does not include, or "".
+        salvages: whether to skip damaged files, if the format allows it.
+        damaged_files: has the paths of the damaged files found so far as its keys. Only a stack's point has any.
     """
 
     summary: Summary
@@ -76,12 +79,15 @@ class Point(ABC):
 
     @abstractmethod
     async def copy_file(self, path: str, write: Write) -> FileFacts | None:
-        """Pass the contents of one of those files to `write`, and return its metadata if it has any."""
+        """Pass the contents of the file at `path` to `write`, and return its metadata, if any."""
 
     @abstractmethod
     async def copy_all(self, write: Write) -> None:
-        """Pass everything to `write`, as one uncompressed stream."""
+        """Pass the whole backup to `write`, as one uncompressed stream."""
 
     @abstractmethod
     async def extract(self, destination: Path) -> list[str]:
-        """Create `destination` with everything, or nothing after an error. Returns remarks for the user."""
+        """Extract the whole backup to the new path `destination`, and return notes for the user.
+
+        After an error, nothing is left behind.
+        """

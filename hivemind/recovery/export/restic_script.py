@@ -1,4 +1,4 @@
-"""The script that completes a compose project which restic has restored."""
+"""Generate the shell script that finishes restoring a compose project with restic alone, without Hivemind."""
 
 from __future__ import annotations
 
@@ -56,7 +56,10 @@ def build_script(
     sub_paths: Iterable[tuple[str, str]],
     notes: Iterable[str],
 ) -> bytes:
-    """Return the script, which prints `notes` at its end. `entries` and `files` are by their paths in the project."""
+    """Return the restore script, which prints `notes` at the end.
+
+    `entries` and `files` are keyed by their paths in the project.
+    """
     steps = [["restore", f"{point.id},{entry.name}", path] for path, entry in entries.items()]
     steps += (["set_access", f"{file.mode:o}", f"{file.uid}:{file.gid}", path] for path, file in files.items())
     steps += (["prepare_mount", root, path] for name, path in sub_paths if (root := f"{VOLUMES}/{name}") in entries)

@@ -1,4 +1,4 @@
-"""The recovery point of a stack as the files of a compose project."""
+"""Export a stack's recovery point as a Docker Compose project, with its volumes, dumps and images."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ unset COMPOSE_FILE COMPOSE_PROJECT_NAME"""
 
 
 class _Plan(Struct):
-    """What an export consists of. `parts` and `files` are by relative path, and `images` by tag."""
+    """The contents of an export. `parts` and `files` are keyed by relative path, and `images` by tag."""
 
     parts: dict[str, FilesPoint | DumpPoint]
     notes: list[str]
@@ -65,7 +65,7 @@ class _Plan(Struct):
 
 
 class _Dumper(yaml.SafeDumper):
-    """Also quotes the texts that only YAML 1.2 takes for numbers, such as ``1e3`` and ``089``."""
+    """A YAML dumper that also quotes strings that only YAML 1.2 reads as numbers, such as ``1e3`` and ``089``."""
 
     def represent_text(self, text: str) -> yaml.ScalarNode:
         is_ambiguous = re.match(r"[-+]?[._]*[0-9]", text) or not text.isprintable()
@@ -132,7 +132,7 @@ class StackPoint(Point):
     async def copy_file(self, path: str, write: Write) -> FileFacts | None:
         path, parts = normalize_path(path), self._open_volumes()
         top = "/".join(path.split("/")[:2])
-        # The data stays readable even if the specs are not.
+        # Skip planning for volume data, so that it stays readable even if the specs are damaged.
         plan = _Plan(parts, []) if top in parts else await self._plan()
         if (file := plan.files.get(path)) is not None:
             write(file.content)
@@ -178,7 +178,7 @@ class StackPoint(Point):
 
     @contextmanager
     def _skip_damaged(self, plan: _Plan, path: str) -> Iterator[None]:
-        """When salvaging, leave out a part of the export that is damaged as a whole. Raises ExportError."""
+        """When salvaging, skip a part of the export that is entirely damaged, instead of raising ExportError."""
         try:
             with reading(self._point.id):
                 yield
@@ -189,7 +189,10 @@ class StackPoint(Point):
             plan.notes.append(f"{path} is not exported: {error.__cause__}.")
 
     async def build_restic_project(self, contents: bytes) -> dict[str, bytes]:
-        """Return the files of the project snapshot by path, for a point whose manifest is not written yet."""
+        """Return the files of the project snapshot for restic, by path.
+
+        The point's manifest need not be written yet.
+        """
         plan, entries = await self._plan(contents, loads_images=False), self._map_entries()
         notes = [f"restic does not have the image {tag}: build it again with this tag." for tag in plan.images]
         folders = sorted(plan.parts.keys() - entries.keys())
@@ -200,11 +203,15 @@ class StackPoint(Point):
         return {path: file.content for path, file in plan.files.items()} | {SCRIPT: script}
 
     def _list_engine_images(self) -> list[SavedImage]:
-        """Those for this machine come last."""
+        """Return the saved registry images, with those for this machine's architecture last."""
         return sorted(self._point.engine_images, key=lambda each: each.architecture == architecture(platform.machine()))
 
     def _map_entries(self) -> dict[str, VolumeEntry]:
-        """Return the volumes by path. If each node had its own data, the first one's has the plain name."""
+        """Map export paths to the point's volumes.
+
+        If a volume had separate data on each node, the first gets the plain name, and the others get an ``@node``
+        suffix.
+        """
         entries: dict[str, VolumeEntry] = {}
         for entry in self._point.volumes:
             name = short(entry.name)
@@ -217,9 +224,13 @@ class StackPoint(Point):
         return {path: self.open_volume(entry) for path, entry in self._map_entries().items()}
 
     async def _plan(self, data: bytes | None = None, *, loads_images: bool = True) -> _Plan:
-        """Plan the export. `data` has the encoded specs and secrets; by default they are read from the repository."""
+        """Plan the export.
+
+        `data` holds the encoded specs and secrets, which by default are read from the repository.
+        """
         point = self._point
-        # With the stack's own name, it could take over the containers and volumes of the original compose project.
+        # Use a distinct project name. Under the stack's own name, the export could take over the containers and volumes
+        # of the original compose project.
         name = f"{re.sub('[^a-z0-9]+', '-', point.name)}-{point.id.partition('-')[2]}"
         notes = [f"Not in the backup: {what} ({why})." for what, why in point.uncovered.items()]
         for path, each in self._map_entries().items():
@@ -248,7 +259,7 @@ class StackPoint(Point):
         return plan
 
     async def _add_images(self, plan: _Plan, contents: StackContents, project: str) -> dict[str, str]:
-        """Add the cluster's own images and the project's folders, and return the new tag of each image."""
+        """Add the cluster-hosted images and the project's folders to `plan`, and return each image's new tag."""
 
         async def find(image: str) -> Manifest | None:
             try:
@@ -271,7 +282,7 @@ class StackPoint(Point):
         return tags
 
     def _add_load_steps(self, plan: _Plan, contents: StackContents) -> Iterator[str]:
-        """Yield the commands that load the dumps, and add the files that they read."""
+        """Yield the shell commands that load the database dumps, and add the scripts that they need to `plan`."""
         loaded = set()
         for path, entry in sorted(self._map_entries().items()):
             if entry.dump not in _SUFFIXES or entry.app not in contents.apps or entry.app in loaded:
@@ -300,7 +311,10 @@ def _write_file(path: Path, file: ProjectFile) -> None:
 
 
 def _prepare_sub_path(volume: Path, path: str) -> None:
-    """Docker follows links in the source of a bind mount, and a container may have created one."""
+    """Create a volume's mounted subpath if it is missing. Raises ExportError if it escapes the volume.
+
+    Docker follows symlinks in the source of a bind mount, and a container may have created one.
+    """
     place = Path(os.path.realpath(f"{volume}/{path}"))
     if not place.is_relative_to(volume.resolve()):
         raise ExportError(f"the mounted path {path!r} leads out of its volume; use `--file {VOLUMES}/{volume.name}`")

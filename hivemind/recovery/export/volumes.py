@@ -1,4 +1,4 @@
-"""Archives of volumes, incremental backups and dumps as recovery points."""
+"""Export volume archives, incremental backups and database dumps as recovery points."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ _PRIVILEGED_ATTRIBUTES = (f"{ATTRIBUTE}security.", f"{ATTRIBUTE}trusted.")
 async def read_scheduled(
     summary: Summary, location: Location, folder: str, passphrase: Passphrase
 ) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Yield the decrypted backup `summary.point` in a folder. An incremental one is rebuilt as an archive."""
+    """Yield the decrypted chunks of the backup `summary.point` in `folder`.
+
+    An incremental backup is reassembled into a full archive.
+    """
     text, store = summary.point, location.open(folder)
     secret = await passphrase.match(store, text) if summary.encrypted else None
     if (name := parse_name(text)) is not None and name.base:
@@ -58,7 +61,10 @@ _Opened = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
 class _StoredPoint(Point):
-    """`read` yields its compressed contents. `read_part` may leave out all but the path that it is given."""
+    """A recovery point that is stored as one compressed stream.
+
+    `read` opens the stream. `read_part` does the same, but may omit everything except the given path.
+    """
 
     def __init__(
         self, summary: Summary, read: Callable[[], _Opened], read_part: Callable[[str], _Opened] | None = None
@@ -66,14 +72,14 @@ class _StoredPoint(Point):
         self.summary, self._open, self._open_part = summary, read, read_part
 
     async def _read(self, use: Callable[[IO[bytes]], T], only: str = "") -> T:
-        """Call `use` in a thread with the contents."""
+        """Call `use` in a worker thread with a file object for the compressed contents."""
         with reading(self.summary.point):
             async with self._open_part(only) if only and self._open_part else self._open() as pieces:
                 return await trio.to_thread.run_sync(use, cast(IO[bytes], ThreadReader(pieces)))
 
 
 class DumpPoint(_StoredPoint):
-    """A dump is one file: the output of its command."""
+    """A recovery point for a database dump, which is a single file: the output of the dump command."""
 
     async def verify(self) -> None:
         await self._read(check_dump)
@@ -116,7 +122,7 @@ class FilesPoint(_StoredPoint):
     async def copy_file(self, path: str, write: Write) -> FileFacts:
         member = await self._read(partial(_copy_member, path=normalize_path(path), write=write), normalize_path(path))
         if member is not None and member.islnk():
-            # The contents are with the file's first name, which the stream has passed.
+            # A hard link's contents are stored under the file's first name, earlier in the stream, so read it again.
             member = await self._read(partial(_copy_member, path=normalize_path(member.linkname), write=write))
         if member is None:
             raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
@@ -138,7 +144,10 @@ class FilesPoint(_StoredPoint):
             return await self.unpack(directory)
 
     async def unpack(self, directory: Path) -> list[str]:
-        """Fill an empty directory, without anything that would give its files privileges on this machine."""
+        """Unpack into an empty directory, dropping devices, set-ID bits and privileged attributes.
+
+        Return any notes.
+        """
         disarmed = 0
 
         def admit(member: tarfile.TarInfo) -> bool:
@@ -165,7 +174,7 @@ def normalize_path(path: str) -> str:
 
 
 def _copy_member(packed: IO[bytes], path: str, write: Write) -> tarfile.TarInfo | None:
-    """Return the first member with the path. If it is a regular file, pass its contents to `write`."""
+    """Return the first archive member at `path`. If it is a regular file, pass its contents to `write`."""
     found = None
     with translate_archive_errors():
         for tar, member in walk_archive(open_decompressor(Peekable(packed))):

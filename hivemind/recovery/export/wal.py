@@ -1,6 +1,6 @@
-"""A base backup of PostgreSQL and the WAL that follows it without a gap, as a recovery point.
+"""Export a PostgreSQL base backup, with the continuous WAL that follows it, as a recovery point.
 
-Its files are those of the volume below `volume`, and those for PostgreSQL's `restore_command` below `wal`.
+The export has the volume's files under `volume`, and the files for PostgreSQL's `restore_command` under `wal`.
 """
 
 from __future__ import annotations
@@ -28,13 +28,16 @@ from runtime.volumes.backups.stored_pieces import read_stored
 
 VOLUME, WAL = "volume", "wal"
 _MOST_OBJECT_BYTES = 16 << 20
-"""Twice what a daemon writes."""
+"""The maximum size of a WAL object: twice the largest that a daemon writes."""
 _SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 _PARALLEL_READS = 4
 
 
 class WalPoint(Point):
-    """`store` has the objects of `chain`, and `forks` lead to its last timeline."""
+    """A recovery point made of a base backup and its WAL.
+
+    `store` holds the objects of `chain`. `forks` are the timeline switches that lead to its last timeline.
+    """
 
     is_automatic = False
 
@@ -104,7 +107,7 @@ class WalPoint(Point):
         ]
 
     async def _read_facts(self) -> BaseFacts:
-        """Call it first: it also checks the passphrase."""
+        """Read and validate the base backup's metadata. Call this first, because it also selects the passphrase."""
         base = self._chain.base
         with reading(base.name):
             if base.history.key:
@@ -154,7 +157,7 @@ def _append(data: bytearray, pieces: Iterable[bytes]) -> bytearray:
 
 
 def _split(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str, int, slice]]:
-    """Yield the name of each segment that a chunk is in, its offset there, and its part of the chunk's bytes."""
+    """Yield (segment name, offset in the segment, slice of the chunk) for each WAL segment that a chunk spans."""
     for begin in range(floor_to_segment(chunk.start, segment_bytes), chunk.end, segment_bytes):
         start = max(begin, chunk.start)
         part = slice(start - chunk.start, begin + segment_bytes - chunk.start)

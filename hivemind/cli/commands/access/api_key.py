@@ -1,4 +1,4 @@
-"""``hivemind api-key …``."""
+"""The ``hivemind api-key`` commands, which list, create and revoke API keys."""
 
 from __future__ import annotations
 
@@ -54,9 +54,10 @@ def delete(session: Session, key: Sequence[str]) -> None:
 
 
 def _resolve_ids(keys: Sequence[Mapping[str, Any]], given: Sequence[str]) -> list[str]:
-    """Return the ids of the keys that are given by id or name.
+    """Resolve API key names or IDs to IDs.
 
-    Raises click.UsageError for a name that several keys have. The API refuses what is neither.
+    Raises click.UsageError if several keys have the same name. Unknown values are passed through, for the API to
+    reject.
     """
     ids = []
     for text in given:

@@ -1,4 +1,4 @@
-"""``hivemind context …``: the clusters that `login` has saved."""
+"""The ``hivemind context`` commands, which manage the cluster connections that `login` has saved."""
 
 from __future__ import annotations
 

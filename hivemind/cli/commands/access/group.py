@@ -1,4 +1,4 @@
-"""``hivemind group …``."""
+"""The ``hivemind group`` commands, which manage user groups and their roles."""
 
 from __future__ import annotations
 

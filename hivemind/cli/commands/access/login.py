@@ -1,4 +1,4 @@
-"""``hivemind login``, ``whoami`` and ``logout``."""
+"""The ``hivemind login``, ``whoami`` and ``logout`` commands."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def login(
         password = read_password()
     link = _choose_link(session, ca_fingerprint)
     if sso:
-        # Imported here, because its HTTP server would slow down `whoami` and `logout`.
+        # Imported lazily, because its HTTP server would slow down `whoami` and `logout`.
         from hivemind.cli.commands.access.single_sign_on import can_open_browser, sign_on
 
         has_browser = not no_browser and can_open_browser()
@@ -77,8 +77,8 @@ def login(
 
 
 def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) -> None:
-    """Save the answer to a login as the context `name`."""
-    # Nodes of older versions name no other nodes.
+    """Save the token and servers from a login response as the context `name`."""
+    # Older versions do not return the list of servers.
     contexts.log_in(name, session.server, data["token"], link.newest_ca, data.get("servers", ()) if link.ca else ())
     click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")
     if data.get("must_enrol"):
@@ -86,7 +86,7 @@ def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) 
 
 
 def _request_token(session: Session, username: str, password: str, code: str | None) -> Any:
-    """Return the answer to a login. Ask for a code if the user has a second factor and gave none."""
+    """Log in with a password, and return the response. Prompts for a 2FA code if one is required and missing."""
     body = {"username": username, "password": password} | ({"code": code} if code else {})
     try:
         return session.ask(lambda client: client.post("/auth/login", body), anonymous=True)
@@ -97,7 +97,10 @@ def _request_token(session: Session, username: str, password: str, code: str | N
 
 
 def _choose_link(session: Session, fingerprint: str | None) -> Link:
-    """Return the link of a login; if the node of the last login is off, to another node of its cluster."""
+    """Return the connection settings for logging in.
+
+    If the node from the last login is unreachable, fail over to another node of the same cluster.
+    """
     try:
         return make_login_link(session.servers, fingerprint)
     except UntrustedServer:

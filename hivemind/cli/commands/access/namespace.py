@@ -1,4 +1,4 @@
-"""``hivemind namespace …``."""
+"""The ``hivemind namespace`` commands, which list namespaces."""
 
 from __future__ import annotations
 

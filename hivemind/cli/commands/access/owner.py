@@ -1,4 +1,4 @@
-"""``hivemind owner …``."""
+"""The ``hivemind owner`` commands, which list and change the owners of automations such as pipelines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind role …``."""
+"""The ``hivemind role`` commands, which manage roles and their permissions."""
 
 from __future__ import annotations
 

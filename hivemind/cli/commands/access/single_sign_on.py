@@ -1,4 +1,7 @@
-"""``hivemind login --sso``: a login at an OpenID Connect provider, in a browser on this machine or on another one."""
+"""Implements ``hivemind login --sso``: single sign-on with an OpenID Connect provider.
+
+The browser may run on this machine or on another one.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,15 @@ from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError
 
 WAIT_S = 600.0
-"""As long as the cluster accepts a login that it has begun."""
+"""The login timeout. It matches how long the cluster accepts a login that it has started."""
 Query = dict[str, str]
 
 
 def sign_on(session: Session, provider: str | None, *, has_browser: bool) -> dict[str, Any]:
-    """Return the cluster's answer to the login, as of ``POST /auth/login``. `provider` None means the only one."""
+    """Run the single sign-on flow, and return a login response like that of ``POST /auth/login``.
+
+    `provider` may be None if the cluster has only one provider.
+    """
     name = _choose_provider(session, provider)
 
     def start(port: int) -> dict[str, str]:
@@ -43,7 +49,10 @@ def sign_on(session: Session, provider: str | None, *, has_browser: bool) -> dic
 
 
 def can_open_browser() -> bool:
-    """Return whether a browser would open on the user's screen, and not on a server or as text in this terminal."""
+    """Return whether a graphical browser would open on the user's own screen.
+
+    That is not the case over SSH, or if only a text browser could open in this terminal.
+    """
     if os.environ.get("BROWSER"):
         return True
     has_display = sys.platform in ("darwin", "win32") or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY")))
@@ -72,13 +81,13 @@ def _ask_for_code(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str
 
 
 def _wait_for_redirect(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str], Query]:
-    """Open a browser, and take the provider's answer at a port of loopback (RFC 8252, section 7.3)."""
+    """Open a browser, and receive the provider's redirect on a loopback port (RFC 8252, section 7.3)."""
     answers: SimpleQueue[Query] = SimpleQueue()
 
     class Receiver(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             query = dict(parse_qsl(self.path.partition("?")[2]))
-            # Any page and any program of this machine can send requests here.
+            # Check the state, because any web page or local program can send requests to this port.
             is_awaited = query.get("state") == flow["state"]
             text = b"You can close this page, and go back to the terminal.\n" if is_awaited else b"Unknown login.\n"
             self.send_response(200 if is_awaited else 400)
@@ -90,15 +99,15 @@ def _wait_for_redirect(start: Callable[[int], dict[str, str]]) -> tuple[dict[str
                 answers.put(query)
 
         def log_message(self, format: str, *arguments: Any) -> None:
-            """Print nothing: the line would contain the code."""
+            """Suppress the request log, which would contain the authorization code."""
 
-    # With threads, because browsers open spare connections on which they send nothing.
+    # Use threads, because browsers open speculative connections on which they send nothing.
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
         flow = start(server.server_port)
         url = flow["authorization_url"]
         click.echo(f"Log in with your browser. If none opens, use this URL, or --no-browser:\n\n{url}\n", err=True)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        # For a command in $BROWSER, `open` returns only when the browser has ended.
+        # For a command in $BROWSER, `open` blocks until the browser exits.
         threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()
         try:
             return flow, answers.get(timeout=WAIT_S)

@@ -1,4 +1,4 @@
-"""``hivemind tenant …``."""
+"""The ``hivemind tenant`` commands, which manage tenants and their namespaces, members and quotas."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _QUOTAS = {
     "services": ("max_services", "Number of services."),
 }
 _USED = ("cpu_usage", "memory_usage", "storage_usage", "container_count", "service_count")
-"""What the API calls the use of these resources."""
+"""The API's usage fields for the resources in `_QUOTAS`, in the same order."""
 
 
 @click.group()
@@ -45,7 +45,7 @@ def add_quota_options(command: Any) -> Any:
 
 
 def make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
-    """Return the body of the given quotas."""
+    """Convert the quota flags that were given to the API's request fields."""
     return {
         field: None if options[name] == "none" else _parse_number(options[name])
         for name, (field, _) in _QUOTAS.items()
@@ -54,7 +54,7 @@ def make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
 
 
 def _parse_number(text: str | None) -> Any:
-    """Return a number where the text is one, because the API expects numbers for all quotas but sizes."""
+    """Convert `text` to a number if possible, because the API expects numbers for all quotas except sizes."""
     try:
         return float(text or "") if "." in (text or "") else int(text or "")
     except ValueError:
@@ -72,7 +72,7 @@ add_list(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you can
 
 
 def _format_row(answer: Row) -> Row:
-    """Return the tenant with its use beside its quotas."""
+    """Return the tenant's details with its usage and quotas merged into one table."""
     usage, quotas = answer["usage"], answer["resource_quotas"]
     rows = [
         {"resource": name, "used": format_with_unit(field, usage[field]), "quota": quotas.get(quota)}

@@ -1,4 +1,4 @@
-"""``hivemind totp …``: the second factor of logins."""
+"""The ``hivemind totp`` commands, which manage two-factor authentication."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind user …``."""
+"""The ``hivemind user`` commands, which manage users, their roles and their passwords."""
 
 from __future__ import annotations
 
@@ -70,7 +70,10 @@ def delete(session: Session, user_id: Sequence[str], hand_to: str | None, yes: b
 
 
 async def _list_owned(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
-    """Return what acts for a user, or with that user's power. A cluster of an earlier version has no such list."""
+    """Return the automations that depend on a user as their owner, or on the user's permissions.
+
+    The list is empty for clusters of earlier versions, which do not have this API.
+    """
     from hivemind.client import ApiError
 
     try:

@@ -1,4 +1,4 @@
-"""``hivemind admin …``: cluster settings, backups and recovery."""
+"""The ``hivemind admin`` command group, for cluster settings, backups and recovery."""
 
 from __future__ import annotations
 

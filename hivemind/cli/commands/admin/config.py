@@ -1,4 +1,4 @@
-"""``hivemind admin config …``: cluster-wide settings."""
+"""The ``hivemind admin config`` commands, which get and set cluster-wide settings."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ add_request(config, "unset", "DELETE", "/config/{key}", "Reset a setting to its 
 
 
 def _parse_scalar(text: str) -> Any:
-    """Return the number or boolean that `text` is in JSON; other texts stay strings."""
+    """Parse `text` as a JSON number or boolean. Any other text is returned as a string."""
     try:
         value = json.loads(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""``hivemind daemon``, with a flag for each setting in `hivemind.settings`."""
+"""The ``hivemind daemon`` command, which runs a node. It has a flag for each setting in `hivemind.settings`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind doctor``."""
+"""The ``hivemind doctor`` command, which checks whether this machine can run a node."""
 
 from __future__ import annotations
 

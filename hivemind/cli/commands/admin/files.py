@@ -1,4 +1,4 @@
-"""``hivemind admin backup | recover | inspect | ca``: commands for backup files and data directories."""
+"""The ``hivemind admin backup | recover | inspect | ca`` commands, for backup files and data directories."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
             with open_private_file(file) as target:
                 session.run(lambda client: client.backup(target.write, consistent=not stale))
                 target.flush()
-                # HTTP does not always tell: a proxy may end a broken answer like a whole one.
+                # Verify the file, because a proxy may end a truncated response as if it were complete.
                 try:
                     about = backup_file.describe(Path(target.name))
                 except ValueError as error:
@@ -144,7 +144,10 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
 
 @contextmanager
 def report_problems() -> Iterator[None]:
-    """Exit with one line for a problem with the files. Log events are dropped: the commands say what matters."""
+    """Turn file and data directory errors in the block into a one-line message, and exit.
+
+    Log events are suppressed, because the commands print what matters themselves.
+    """
     import structlog
 
     from hivemind.recovery.backup_file import PROBLEMS
@@ -163,7 +166,7 @@ def report_problems() -> Iterator[None]:
 
 
 def warn_of_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
-    """Name the entries that cannot be applied, and the way out."""
+    """Warn about Raft log entries that cannot be applied, and explain how to repair the node."""
     from hivemind.recovery.repairs import explain_way_out
 
     for number, entry in enumerate(failed[:_ENTRIES_SHOWN]):

@@ -1,4 +1,4 @@
-"""Ends the commands that work on a node's own machine, if this one cannot be a node."""
+"""Rejects commands that must run on a node when this machine is not running Linux."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from hivemind.terminal.remarks import Exit
 
 
 def require_linux(usage: str = "") -> None:
-    """Exit with one line on macOS and Windows. Call it before importing the daemon's modules, which need Linux.
+    """Exit with a one-line error on macOS and Windows.
 
-    `usage`: the flag or argument that needs a node, if the command works without it.
+    Call this before importing the daemon's modules, which need Linux. `usage` names the flag or argument that needs a
+    node, if the command otherwise works without one.
     """
     if sys.platform != "linux":
         command = f"{click.get_current_context().command_path} {usage}".rstrip()

@@ -1,4 +1,4 @@
-"""``hivemind admin reset-password``."""
+"""The ``hivemind admin reset-password`` command, which generates a new admin password on a node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""``hivemind admin skip-entry | drop-row | renew | readmit``: repairs of a node whose daemon ends at every start."""
+"""The ``hivemind admin skip-entry | drop-row | renew | readmit`` commands.
+
+They repair the data directory of a node whose daemon exits at every start.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind admin restore``: creates a new cluster from a backup repository, or from a file with the state."""
+"""The ``hivemind admin restore`` command, which recreates a cluster from backups or a state file."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def restore(
 
 
 def find_node(config: Path | None, data_dir: Path | None, name: str | None) -> tuple[Path, str | None]:
-    """Return the data directory and the name that the daemon will use. Raises click.UsageError."""
+    """Return the data directory and the node name that the daemon will use. Raises click.UsageError."""
     import os
 
     from hivemind.config import ConfigError, load
@@ -164,7 +164,7 @@ def _restore_repository(
         try:
             unused_node.require_unused(data_dir)
             plan = run_interruptible(read)
-            # Constraints and host path volumes may name the node.
+            # Reuse the ID of a lost single node, because placement constraints and host path volumes may refer to it.
             lost = list(plan.image.state.nodes)
             node_id = name or (lost[0] if len(lost) == 1 else _generate_name())
             done = restore_cluster(

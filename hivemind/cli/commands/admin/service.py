@@ -1,4 +1,4 @@
-"""``hivemind admin install-service`` and ``uninstall-service``: the daemon under systemd."""
+"""The ``hivemind admin install-service`` and ``uninstall-service`` commands, for the daemon's systemd unit."""
 
 from __future__ import annotations
 

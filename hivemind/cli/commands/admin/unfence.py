@@ -1,4 +1,7 @@
-"""``hivemind admin unfence``: lets a writer serve while the cluster has no leader."""
+"""The ``hivemind admin unfence`` command, which overrides volume fencing while the cluster has no leader.
+
+It lets this node serve its replicated volumes again without a lease.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ def unfence(data_dir: Path) -> None:
             while order.asked.exists() and time.monotonic() < until_s:
                 time.sleep(_POLL_S)
         finally:
-            # It must not take effect in a later outage.
+            # Withdraw the request, so that it cannot take effect during a later outage.
             order.asked.unlink(missing_ok=True)
         if not order.taken.exists():
             raise click.ClickException(

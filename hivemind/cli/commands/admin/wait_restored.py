@@ -1,4 +1,4 @@
-"""``hivemind admin wait-restored``: follows a cluster restore on its first node."""
+"""The ``hivemind admin wait-restored`` command, which shows a cluster restore's progress on its first node."""
 
 from __future__ import annotations
 

@@ -9,6 +9,6 @@ priority_class.py  ``hivemind priority-class …``
 replicas.py        ``hivemind app scale|stop|start|restart``
 requests.py        ``hivemind app requests``
 run.py             ``hivemind run``
-run_once.py        ``hivemind run --rm`` and ``run -it``: a container until its command ends
-update.py          ``hivemind app update|history|diff|rollback``: updates of an app, and its revisions
+run_once.py        ``hivemind run --rm`` and ``run -it``: runs a one-off container until its command exits
+update.py          ``hivemind app update|history|diff|rollback``: updates an app, and manages its revisions
 """

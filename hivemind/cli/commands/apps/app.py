@@ -1,4 +1,4 @@
-"""``hivemind app …``."""
+"""The ``hivemind app`` command group, with the commands that list, inspect and delete apps and show logs."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ _OTHERS = {
     "rollback": "commands.apps.update:rollback",
     "requests": "commands.apps.requests:requests",
 }
-"""Commands whose flags take long to import."""
+"""Subcommands that are loaded lazily, because their flags are slow to import."""
 
 
 @click.group(commands=LazyCommands(_OTHERS))
@@ -75,7 +75,7 @@ def info(session: Session, name: Sequence[str]) -> None:
         for container in answer["containers"]:
             if container.pop("unchecked", False):
                 container["health"] = "none"
-        # People look for what is set.
+        # Show only the fields that are set.
         shown = {key: value for key, value in answer.items() if value not in (None, "", [], {})}
         problems = await explain_containers(client, name)
         return shown if not problems else {**shown, "problems": "\n".join(problems).strip()}

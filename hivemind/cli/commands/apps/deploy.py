@@ -1,4 +1,4 @@
-"""``hivemind app deploy|plan``."""
+"""The ``hivemind app deploy`` command, and its dry run ``hivemind app plan``."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
 
 
 def _find_public_server(session: Session) -> str:
-    """Return the API's URL, with the node's own address in place of `localhost`, which only that machine reaches."""
+    """Return the API's URL, with `localhost` replaced by a node's address so that other machines can use it."""
     server = session.link.servers[0]
     if urlsplit(server).hostname not in ("localhost", "127.0.0.1", "::1"):
         return server
@@ -80,9 +80,10 @@ def _find_public_server(session: Session) -> str:
 
 
 def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:
-    """Return the addresses of an app whose spec the API has accepted: its domains, and its ports at `server`'s host.
+    """Return the URLs of an app whose spec the API has accepted.
 
-    Only ports that usually speak HTTP get that scheme.
+    These are its domains, and its published ports on the host of `server`. Only well-known HTTP ports get an HTTP
+    scheme.
     """
     host = urlsplit(server).hostname or ""
     urls = [
@@ -99,7 +100,7 @@ def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:
 
 
 def _find_namespace(session: Session, name: str) -> str | None:
-    """Return the namespace of the app that `name` means; None if there is no such app."""
+    """Return the namespace of the app `name`, or None if there is no such app."""
     from hivemind.client import ApiError
 
     try:

@@ -1,4 +1,4 @@
-"""``hivemind deployment …``."""
+"""The ``hivemind deployment`` commands, which create, follow, promote and roll back app deployments."""
 
 from __future__ import annotations
 

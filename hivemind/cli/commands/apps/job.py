@@ -1,4 +1,4 @@
-"""``hivemind job …``."""
+"""The ``hivemind job`` commands, which manage one-off and scheduled jobs and their runs."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def job() -> None:
 
 
 def print_stack_jobs(output: str, stack: Mapping[str, Any]) -> None:
-    """Print the jobs of a stack below the table of its services. Other formats have them in the stack itself."""
+    """Print a table of a stack's jobs below its services. Other output formats already include the jobs."""
     if output == "table" and (jobs := stack.get("jobs")):
         click.echo()
         messages = {"MESSAGE": "message"} if any(each["message"] for each in jobs) else {}
@@ -88,7 +88,7 @@ def _make_body(
     memory: str | None,
     **options: Any,
 ) -> dict[str, Any]:
-    """Return `base`, overlaid by the flags.
+    """Build a job's request body from `base`, with the flags taking precedence.
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
@@ -172,7 +172,7 @@ def create(session: Session, file: Path | None, wait: bool, **options: Any) -> N
 
 
 class _WithName(WithContainerArgs):
-    """Takes the first word before ``--`` as the job's name, unless --name or --file names the job."""
+    """A command whose first argument before ``--`` is the job's name, unless --name or --file is given."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         end = args.index("--") if "--" in args else len(args)
@@ -184,7 +184,7 @@ class _WithName(WithContainerArgs):
             or any(isinstance(given.get(key), str) for key in ("name", "file"))
         ):
             return super().parse_args(ctx, args)
-        # The value of a flag may be the same word.
+        # Try each occurrence, because a flag's value may be the same word.
         for at in (at for at in range(end) if args[at] == words[0]):
             named = [*args[:at], f"--name={words[0]}", *args[at + 1 :]]
             if self.make_parser(ctx).parse_args(named[:end])[0].get("name") == words[0]:

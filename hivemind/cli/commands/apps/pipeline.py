@@ -1,4 +1,4 @@
-"""``hivemind pipeline …``."""
+"""The ``hivemind pipeline`` commands, which manage CI/CD pipelines and their runs."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ _PLAIN = (
     "webhook_url",
     "webhook_secret",
 )
-"""Options that are fields of the body."""
+"""The options that map directly to top-level fields of the request body."""
 
 
 _add_spec_options = combine_options(_SPEC_OPTIONS)
@@ -144,9 +144,9 @@ def update(session: Session, file: Path | None, **options: Any) -> None:
 
 
 def _take_name(options: dict[str, Any]) -> None:
-    """Take the pipeline's name from the arguments.
+    """Merge the positional name, as in `hivemind pipeline update web`, into ``options["name"]``.
 
-    The name may stand alone, too: `hivemind pipeline update web`. Raises click.UsageError.
+    Raises click.UsageError if it conflicts with --name.
     """
     name = options.pop("pipeline_name")
     if name is not None and options["name"] not in (None, name):
@@ -155,7 +155,7 @@ def _take_name(options: dict[str, Any]) -> None:
 
 
 def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `base`, overlaid by the flags. Raises click.UsageError."""
+    """Build a pipeline's request body from `base`, with the flags taking precedence. Raises click.UsageError."""
     body = dict(base)
     body |= pick_given(options, _PLAIN)
     for part, names in (
@@ -200,13 +200,13 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
 
 
 def _set_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
-    """Set the strategy of a pipeline's deployments. Settings of the same strategy stay."""
+    """Set the strategy type of a pipeline's deployments. If the type is unchanged, its settings are kept."""
     is_same = get_mapping(deployment, "strategy").get("type") == kind
     return deployment if is_same else {**deployment, "strategy": {"type": kind}}
 
 
 def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop the empty settings. Flags with an empty text remove a setting."""
+    """Drop empty settings, so that passing an empty string to a flag removes that setting."""
     return {name: value for name, value in settings.items() if value not in ("", [""])}
 
 
@@ -224,7 +224,7 @@ def webhook(session: Session, name: str) -> None:
 
 
 def create_webhook(session: Session, name: str) -> dict[str, Any]:
-    """Give a pipeline a new webhook, and return the API's answer with the whole `url`."""
+    """Create a new webhook for a pipeline, and return the API's response with the full `url` added."""
     answer = session.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
     server = session.servers[0].rstrip("/")
     if are_local([server]):
@@ -347,7 +347,7 @@ def print_log(
                 if part["attempt"] != attempt:
                     attempt = part["attempt"]
                     if offset:
-                        # Another node has begun the run again.
+                        # Another node has restarted the run, with a new log.
                         offset = 0
                         continue
                 offset = part["next_offset"]

@@ -1,4 +1,4 @@
-"""``hivemind priority-class …``."""
+"""The ``hivemind priority-class`` commands, which manage the scheduling priorities of apps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind app scale|stop|start|restart``."""
+"""The ``hivemind app scale|stop|start|restart`` commands."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def scale(session: Session, name: Sequence[str], detach: bool, timeout: float) -
 
 
 def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
-    """Return the number of replicas by app. Raises click.UsageError."""
+    """Parse `NAME REPLICAS` or `NAME=REPLICAS...` into replica counts by app. Raises click.UsageError."""
     pairs = [words] if len(words) == 2 and "=" not in words[0] else [word.partition("=")[::2] for word in words]
     for name, number in pairs:
         if not name or not (number.isascii() and number.isdecimal()):
@@ -58,11 +58,11 @@ def _resize(
     typed: Mapping[str, str] = {},
     message: str | None = None,
 ) -> None:
-    """Call `send` for each app, and wait for the replicas.
+    """Call `send` for each app, and wait for its replicas unless `detach` is set.
 
     Args:
-        typed: what the user typed for an app, if not its name.
-        message: what people get as the API's message.
+        typed: the argument that the user typed for an app, if it was not just the name.
+        message: replaces the API's message in table output.
     """
     from hivemind.cli.connection.own_namespace import change_own
 
@@ -82,7 +82,7 @@ def _resize(
             try:
                 wait_for_replicas(session, name, timeout_s)
             except* ApiError as errors:
-                # Stopping a new migration rolls its deploy back, which deletes it.
+                # Ignore a 404 after a stop: stopping a new migration rolls back its deploy, which deletes the app.
                 _, others = errors.split(lambda error: isinstance(error, ApiError) and error.status == 404)
                 if others is not None or send is not _stop:
                     raise
@@ -91,15 +91,15 @@ def _resize(
 
 
 def _add_name_arguments(command: Any) -> Any:
-    """Add the argument `name`, and ``--all``."""
+    """Add the `name` argument and the ``--all`` flag to a command."""
     text = "All apps of the namespace."
     return click.argument("name", nargs=-1)(click.option("--all", "every", is_flag=True, help=text)(command))
 
 
 def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequence[str]:
-    """Return the names of the apps that the command means.
+    """Return `names`, or the names of all apps in the namespace with ``--all``.
 
-    Raises click.UsageError unless there are either names or ``--all``.
+    Raises click.UsageError unless exactly one of the two is given.
     """
     if every == bool(names):
         raise click.UsageError("expected the names of apps, or --all" if names else "Missing argument 'NAME...'.")
@@ -153,7 +153,7 @@ async def _scale(client: AsyncRequests, name: str, replicas: int) -> Any:
 
 
 async def _post_if_known(client: AsyncRequests, path: str) -> Any:
-    """Return the answer; None from a node of an earlier version, which lacks the operation."""
+    """POST to `path` and return the response, or None if the node's version does not have this operation."""
     from hivemind.client import ApiError
 
     try:
@@ -165,14 +165,17 @@ async def _post_if_known(client: AsyncRequests, path: str) -> Any:
 
 
 async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
-    """Ask a node of an earlier version, which has no record of it. Returns the current number of a running app."""
+    """Infer how many replicas an app had before it was stopped, on older nodes that do not record it.
+
+    For a running app, return its current replica count.
+    """
     path = f"/apps/{path_part(name)}"
     if (running := (await client.get(path))["replicas"]) > 0:
         return int(running)
     scaled = (await client.get("/events", types="app_scaled", resources=f"app/{name}"))["events"]
     if before := next(filter(None, (event["data"]["previous_replicas"] for event in reversed(scaled))), 0):
         return int(before)
-    # Nodes forget old events, but not the revision that was deployed.
+    # Old events expire, so fall back to the deployed revision.
     revisions = (await client.get(f"{path}/history"))["revisions"]
     return next((int(each["spec"].get("replicas", 1)) for each in revisions if each["current"]), 1) or 1
 

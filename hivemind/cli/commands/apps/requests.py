@@ -1,4 +1,4 @@
-"""``hivemind app requests``."""
+"""The ``hivemind app requests`` command, which shows the HTTP access log of an app's domains."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _MOST = 10_000
 _PAUSE_S = 1.0
 _OVERLAP_S = 5.0
-"""Requests may be written in another order than that of their ends, and clocks differ."""
+"""How far successive polls overlap. Requests may be logged out of order, and clocks differ between machines."""
 
 
 @click.command()
@@ -69,7 +69,7 @@ def requests(
 
 
 def _print(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
-    """Print those that are not in `shown`, and return all of them."""
+    """Print the requests that are not in `shown`. Return all of `requests` as the `shown` for the next call."""
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):
         if line not in shown:

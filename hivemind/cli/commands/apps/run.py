@@ -1,4 +1,4 @@
-"""``hivemind run``."""
+"""The ``hivemind run`` command, which runs an image as an app, like ``docker run``."""
 
 from __future__ import annotations
 
@@ -26,11 +26,14 @@ _ANSWERS = {
     "-P": "-p HOST:CONTAINER publishes a port",
     "--volumes-from": "name the same volumes with -v",
 }
-"""Flags of ``docker run`` → what serves instead."""
+"""Maps unsupported flags of ``docker run`` to a hint about what to use instead."""
 
 
 class _Run(click.Command):
-    """As with docker, ``-h NAME`` is the host name. Without a name, ``-h`` prints the help, as with other commands."""
+    """The command class of `run`, which explains unsupported Docker flags.
+
+    As in Docker, ``-h NAME`` sets the hostname. Without a value, ``-h`` prints the help, as it does for other commands.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:

@@ -1,4 +1,4 @@
-"""``hivemind run --rm`` and ``run -it``: a container until its command ends, as with `docker run`."""
+"""Implements ``hivemind run --rm`` and ``run -it``, which run a container until its command exits."""
 
 from __future__ import annotations
 
@@ -22,20 +22,23 @@ if TYPE_CHECKING:
 
 _WAITING = ("pending", "assigned", "preparing", "starting")
 _FOREVER = ["sleep", "2147483647"]
-"""The command of a container that only waits for the user's own. Each image with a shell has it."""
+"""A placeholder command that keeps the container alive while the user's command runs in it.
+
+Every image with a shell has `sleep`.
+"""
 _SHELL = ("sh",)
 
 
 def make_name(name: str) -> str:
-    """Return a name that no app has yet, such as ``busybox-3f9a1c``."""
+    """Return `name` with a random suffix that makes it unique, such as ``busybox-3f9a1c``."""
     return f"{name[:40]}-{secrets.token_hex(3)}"
 
 
 def run_once(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
-    """Run the app that `body` describes until its command ends, delete it, and return the command's exit code.
+    """Deploy the app in `body`, wait for its command to exit, delete the app, and return the exit code.
 
-    With `interactive`, the command has this program's standard input, and with `terminal` its terminal. It then runs
-    beside the container's own command, which only waits. Raises ClientError.
+    With `interactive`, the command is attached to standard input, and with `terminal` also to the terminal. In that
+    case it runs by exec in a container whose own command only sleeps. Raises ClientError.
     """
     if terminal and not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise click.UsageError("--tty needs a terminal as standard input and output")
@@ -49,7 +52,7 @@ def run_once(session: Session, body: dict[str, Any], *, interactive: bool, termi
     _heed_signals()
     try:
         if session.namespace is None:
-            # Once the app is gone, its bare name would mean an app of another namespace.
+            # Pin the namespace. Once the app is deleted, its bare name could resolve to an app in another namespace.
             app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
             session = replace(session, namespace=app.get("namespace"))
         container = session.run(lambda client: _wait_for_start(client, name))
@@ -72,7 +75,7 @@ def _delete(session: Session, name: str) -> None:
 
 
 def _heed_signals() -> None:
-    """Make SIGTERM and SIGHUP end the command as Ctrl-C does, so that the app is deleted."""
+    """Handle SIGTERM and SIGHUP like Ctrl-C, so that the app is still deleted."""
     if threading.current_thread() is not threading.main_thread():
         return
     for each in list_ending_signals():
@@ -81,7 +84,7 @@ def _heed_signals() -> None:
 
 
 async def _wait_for_start(client: Client, name: str) -> str:
-    """Return the id of the app's container, once it runs or has ended. Prints what it waits for."""
+    """Wait until the app's container is running or has exited, and return its ID. Prints the reasons for waiting."""
     from hivemind.watching.polling import look_on_events
 
     container: dict[str, Any] = {}
@@ -105,7 +108,7 @@ async def _wait_for_start(client: Client, name: str) -> str:
 
 
 def _follow(session: Session, container: str) -> int:
-    """Print the output until the container ends, and return its exit code."""
+    """Print the container's output until it exits, and return its exit code."""
     from hivemind.cli.templates.logs import print_logs
 
     if not print_logs(session, "containers", container, follow=True):

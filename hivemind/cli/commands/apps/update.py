@@ -1,4 +1,4 @@
-"""``hivemind app update|history|diff|rollback``: updates of an app, and its revisions."""
+"""The ``hivemind app update|history|diff|rollback`` commands, which update an app and manage its revisions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _WORDS = ("args", "command", "entrypoint")
-"""Lists of a spec that are one value."""
+"""The spec's list fields that form a single value, and so are never merged item by item."""
 _COLUMNS = {
     "REVISION": "number",
     "IMAGE": "image",
@@ -55,7 +55,7 @@ def _fetch_revisions(session: Session, name: str) -> list[dict[str, Any]]:
 
 
 def _fetch_present(session: Session, name: str) -> tuple[dict[str, Any], int]:
-    """Return the newest revision of an app, and its number of replicas, which no revision has."""
+    """Return an app's newest revision and its current replica count, which revisions do not track."""
     app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
     return _fetch_revisions(session, name)[0], app["replicas"]
 
@@ -110,7 +110,7 @@ def update(
 
 
 def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the lists of `body` that differ from those of the spec `before`, with the items of both."""
+    """Return the list fields that differ between the spec `before` and `body`, with the items of both merged."""
     return {
         name: [*before[name], *(item for item in items if item not in before[name])]
         for name, items in body.items()
@@ -152,7 +152,10 @@ def history(session: Session, name: str) -> None:
 
 
 def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
-    """Add the image digest in the short form that container engines print. Earlier versions give no summary."""
+    """Add the image digest to a revision, in the short form that container engines print.
+
+    Earlier versions return no summary, so the reason is used instead.
+    """
     _, _, digits = (revision.get("image_digest") or "").partition(":")
     return {"summary": revision["reason"], **revision, "digest": digits[:_SHOWN_DIGITS]}
 
@@ -193,7 +196,7 @@ def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], 
 
 
 def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
-    """Return the app's spec as a user would write it: without the digests that were found for its images."""
+    """Return the app's current spec as a user would write it, without the resolved image digests."""
     spec: dict[str, Any] = session.run(lambda client: client.app_spec(name))
     for container in (spec, *spec.get("init_containers", ()), *spec.get("sidecars", ())):
         for found in ("image_digest", "image_architectures"):

@@ -1,4 +1,4 @@
-"""The group ``hivemind backup``."""
+"""The ``hivemind backup`` command group, which collects the backup and restore commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""``stack clone``, ``backup verify``, and the work of ``stack rollback --with-data``."""
+"""The commands that restore a stack's data into a clone or roll it back.
+
+These are ``stack clone``, ``backup verify`` (restore tests), and the implementation of ``stack rollback --with-data``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind backup export``, which needs no daemon."""
+"""The ``hivemind backup export`` command, which lists, verifies and extracts backups without a daemon."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def export(
         for problem in problems:
             warn(f"not listed: {problem}")
         if destination is None and not lists_files:
-            # The default point of each stack comes first.
+            # The list has each stack's default recovery point first.
             for newest in {each.summary.name: each for each in reversed(points)}.values():
                 await _warn_of_absent(newest, math.inf)
             is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
@@ -119,12 +119,12 @@ async def _warn_of_absent(point: Point, limit_s: float) -> None:
 
 
 def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:
-    """Return a path for a single file. Raises click.UsageError."""
+    """Parse the LOCATION argument. Return a `Path` if it names a single backup file. Raises click.UsageError."""
     given, path = parse_location(text, options), Path(text)
     if text.startswith(S3_SCHEME):
         return given.open()
     if path.is_dir():
-        # The name of a schedule's folder says what it holds, and the name of a link to it does not.
+        # Resolve symlinks, because the real name of a schedule's folder identifies its contents.
         return parse_location(str(path.resolve()), options).open()
     if not path.is_file():
         raise click.UsageError(f"LOCATION: expected a directory, a file or {S3_SCHEME}BUCKET/PREFIX, got {text!r}")
@@ -132,7 +132,7 @@ def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:
 
 
 async def _show_points(points: Sequence[Point], output: str, *, verify: bool) -> bool:
-    """Print a row for each point. Returns False if one fails its verification."""
+    """Print a row for each recovery point. Return False if any fails its verification."""
     from consensus.encoding.timestamp import format_utc
     from hivemind.recovery.export.point import ExportError
 
@@ -163,7 +163,7 @@ async def _show_points(points: Sequence[Point], output: str, *, verify: bool) ->
 
 
 def _escape(path: str) -> str:
-    """One line for each file, whatever bytes its name has."""
+    """Escape unprintable characters in a file name, so that each file takes exactly one line."""
     return path if path.isprintable() else path.encode("unicode_escape").decode()
 
 

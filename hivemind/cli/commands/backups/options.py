@@ -1,4 +1,4 @@
-"""The flags for a backup location, its passphrase and a recovery point."""
+"""Shared CLI options for a backup location, its passphrase and a recovery point."""
 
 from __future__ import annotations
 
@@ -48,21 +48,25 @@ class GivenLocation(NamedTuple):
 
     @property
     def body(self) -> dict[str, Any]:
-        """The `target` of a request."""
+        """The location in the form of an API request's `target` field."""
         import msgspec
 
         secret = {} if self.secret_key is None else {"secret_access_key": self.secret_key}
         return {**msgspec.to_builtins(self.target), **secret}
 
     def open(self) -> Location:
-        """Return the location as this machine reaches it."""
+        """Open the location for direct access from this machine."""
         from runtime.volumes.backups.location import open_location
 
         return open_location(self.target, self.secret_key)
 
 
 def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
-    """`options` has the values of `location_options`. A directory need not exist here. Raises click.UsageError."""
+    """Parse a LOCATION argument, which is a directory or an S3 URL.
+
+    `options` has the values of `location_options`. A directory does not have to exist on this machine. Raises
+    click.UsageError.
+    """
     import msgspec
 
     from consensus.model.backup import DirectoryTarget, S3Place, S3Target
@@ -73,7 +77,7 @@ def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
             bucket = f"{S3_SCHEME}BUCKET/PREFIX"
             expected = f"{bucket} with --s3-…" if given else f"a directory or {bucket}"
             raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
-        # On Windows, a node's absolute path would get a drive letter.
+        # Leave absolute POSIX paths alone. On Windows, `abspath` would add a drive letter to a node's path.
         return GivenLocation(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
     secret_key = given.pop("secret_key", None)
     if (secret_key is None) != ("access_key_id" not in given):
@@ -91,12 +95,15 @@ def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
 def passphrase_option(
     *, required: bool = False, help: str = "File with the passphrase of the backup repository."
 ) -> Callable[[F], F]:
-    """Return ``--passphrase-file``, which passes the file's text as `passphrase`."""
+    """Return the ``--passphrase-file`` option, which passes the file's contents as `passphrase`."""
     return secret_file_option("--passphrase-file", "passphrase", read_secret_file, required=required, help=help)
 
 
 def _parse_point(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
-    """Return an id as it is, and a time in UTC. A time without a zone is in this machine's."""
+    """Parse ``--point``: return an ID unchanged, and convert a time to UTC.
+
+    A time without a zone is in this machine's time zone.
+    """
     if text is None:
         return None
     from consensus.model.recovery_point import parse_point_time

@@ -1,4 +1,4 @@
-"""``hivemind backup run``, ``ls``, ``rm``, ``pin`` and ``unpin``."""
+"""The ``hivemind backup run``, ``ls``, ``rm``, ``pin`` and ``unpin`` commands, for recovery points."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind backup init``, ``set``, ``passphrase`` and ``disable``."""
+"""The ``hivemind backup init``, ``set``, ``passphrase`` and ``disable`` commands, for the backup policy."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _PATH = "/backups/policy"
 _INIT_TIMEOUT_S = 600.0
-"""Longer than a node retries a target that does not respond, so that its error arrives."""
+"""The timeout of `backup init`. It exceeds a node's retries of an unresponsive target, so the node's error arrives."""
 _PERIODS = ("last", "daily", "weekly", "monthly")
 
 

@@ -1,4 +1,4 @@
-"""``hivemind backup prune``, which needs no daemon."""
+"""The ``hivemind backup prune`` command, which deletes expired backups without a daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``backup restore``, ``backup undo`` and ``backup restores``."""
+"""The ``backup restore``, ``backup undo`` and ``backup restores`` commands, which restore stacks."""
 
 from __future__ import annotations
 
@@ -89,7 +89,8 @@ def restore(
         if not approve(session, plan, describe_plan(plan), dry_run=dry_run):
             return
         if not any(each["latest_commits"] for each in plan["volumes"]):
-            # A backup of the damaged data may finish while the question waits.
+            # Pin the point that the user approved, because a backup of the damaged data may have finished during the
+            # prompt.
             body["point"] = plan["point"]
     follow(session, session.ask(lambda client: copy_data(client, path, body)), detach=detach)
 
@@ -135,7 +136,10 @@ def list_restores(session: Session, stack: str) -> None:
 
 
 async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[str, Any]:
-    """Print the progress and the warnings of a restore, and return it. Raises click.ClickException if it fails."""
+    """Wait for a restore, printing its progress and warnings, and return its final state.
+
+    Raises click.ClickException unless it succeeds.
+    """
     from hivemind.watching.restore_progress import watch_restore
 
     row = await watch_restore(client, started)
@@ -158,7 +162,10 @@ def _make_path(stack: str) -> str:
 
 
 def approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bool) -> bool:
-    """Show the plan, and return whether to execute it. Raises click.Abort."""
+    """Show a restore plan and ask for confirmation. Return False for a dry run, and True if the user confirms.
+
+    Raises click.Abort if the user declines.
+    """
     _print_warnings(plan)
     if dry_run:
         _show(session, plan, text)
@@ -177,7 +184,7 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
         return
     with explain_interrupt(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
-    # Slow to import.
+    # Imported lazily, because it is slow to import.
     from hivemind.watching.replication import wait_for_replication
 
     wait_for_replication(session.in_namespace(stack), [each["name"] for each in row["volumes"]])

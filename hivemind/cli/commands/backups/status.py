@@ -1,4 +1,4 @@
-"""``hivemind backup status``, and the part of ``hivemind status`` about backups."""
+"""The ``hivemind backup status`` command, and the backup section of ``hivemind status``."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _MOST_NAMES = 10
 
 
 async def fetch_policy(client: AsyncRequests) -> dict[str, Any] | None:
-    """Return None if there is no policy, or if the user sees only some namespaces."""
+    """Return the cluster's backup policy, or None if there is none or the user can see only some namespaces."""
     try:
         policy: dict[str, Any] = await client.get("/backups/policy")
     except ApiError as error:
@@ -90,7 +90,10 @@ def status(session: Session, stack: str | None, check: bool) -> None:
 
 
 def flatten_check(item: Mapping[str, Any]) -> dict[str, Any]:
-    """Add the fields for CHECK_COLUMNS, and `problems`, to a stack or recovery point. Older nodes report no check."""
+    """Add the fields for CHECK_COLUMNS, and `problems`, to a stack or recovery point.
+
+    Older nodes report no repository check, which is shown as unchecked.
+    """
     check = item.get("check", {"status": "unchecked", "checked_at": None, "problems": []})
     return {**item, "check_status": check["status"], "checked_at": check["checked_at"], "problems": check["problems"]}
 
@@ -125,7 +128,10 @@ def _make_row(stack: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def print_backup_summary(session: Session) -> None:
-    """Print the stacks that need attention first. Nothing for users without the permission, and for older nodes."""
+    """Print the backup status of the stacks, starting with those that need attention.
+
+    Prints nothing if the user lacks the permission, or the node is too old.
+    """
     try:
         stacks = fetch_all_rows(session, "/backups/stacks", "stacks")
     except ApiError as error:
@@ -151,7 +157,10 @@ def print_backup_summary(session: Session) -> None:
 
 
 def warn_of_unprotected_data(session: Session, stack: str) -> None:
-    """After a deploy, name the data that will not be backed up. The deploy has succeeded, whatever happens here."""
+    """Warn after a deploy about data that will not be backed up.
+
+    Errors are not raised, because the deploy itself has succeeded.
+    """
     try:
         item = session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))
     except ClientError as error:
@@ -164,7 +173,7 @@ def warn_of_unprotected_data(session: Session, stack: str) -> None:
 
 
 def _add_uncovered(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
-    """Add what the last recovery point lacks to the data that no backup will have."""
+    """Return the stack with the data that its last recovery point lacks added to `unprotected`."""
     gaps = (each for each in stack.get("uncovered", ()) if lists_excluded or each["reason"] != "excluded")
     return {**stack, "unprotected": list({each["name"]: each for each in (*gaps, *stack["unprotected"])}.values())}
 

@@ -1,4 +1,4 @@
-"""``hivemind cloud …``: machines at cloud providers."""
+"""The ``hivemind cloud`` commands, which manage machines at cloud providers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _TYPES = {
 
 
 def _format_sizes(row: Row) -> Row:
-    """Return the row with sizes in the units of providers. Some types have no disk of their own."""
+    """Format an instance type's sizes in the units that providers use. Some types have no local disk."""
     memory, disk = row["memory_bytes"] / 2**30, row["disk_bytes"] / 10**9
     sizes = {"memory_bytes": f"{memory:g}GiB", "disk_bytes": f"{disk:g}GB" if disk else None}
     return {**row, **sizes, "cpu_cores": f"{row['cpu_cores']:g}"}
@@ -76,7 +76,10 @@ def list_instances(session: Session) -> Sequence[Row]:
 
 
 def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Row]:
-    """Fetch a list from the providers. `lack`: what the providers do that the answer names as problems."""
+    """Fetch a list from the cloud providers, and print a remark for each provider that reports a problem.
+
+    `lack` describes that problem, as in "does not list its machines".
+    """
     troubles: dict[str, str] = {}
 
     def look(page: Any) -> None:
@@ -89,7 +92,7 @@ def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Ro
 
 
 def parse_pairs(values: Sequence[str], option: str) -> dict[str, str]:
-    """Return the values of an option of the form KEY=VALUE. Raises UsageError."""
+    """Parse the KEY=VALUE arguments of an option into a dict. Raises UsageError."""
     found = {}
     for value in values:
         key, equals, text = value.partition("=")

@@ -1,4 +1,4 @@
-"""``hivemind cluster …`` and ``hivemind leave``."""
+"""The ``hivemind cluster`` command group, and ``hivemind leave``, which removes a node from its cluster."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def leave(session: Session, yes: bool) -> None:
     volumes stay on the machine: move them first with `hivemind volume move`. The node leaves only after its replicated
     volumes have moved. `hivemind node info` shows the progress, and `node activate` cancels the wait.
     """
-    # Another node that answers in place of this machine's must not be the one that leaves.
+    # Disable failover, so that a node that responds in place of this machine's node is not the one that leaves.
     session = replace(session, fails_over=False)
     info = session.ask(lambda client: client.get("/cluster"))
     node_id, address = _find_leaving_node(session, info["node_id"])
@@ -86,14 +86,15 @@ def leave(session: Session, yes: bool) -> None:
 
 
 def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
-    """Return the id and the address of the node that leaves. `asked`: the node at the server.
+    """Return the ID and address of the node that should leave. `asked` is the node that the CLI is connected to.
 
-    Raises click.UsageError if the user may mean a node of this machine, and it is not known which member that is.
+    Raises click.UsageError if the user probably means this machine's node, but it cannot be identified among the
+    members.
     """
     addresses = {node["id"]: node["address"] for node in fetch_all_rows(session, "/nodes", "nodes")}
     if session.server_is_given:
         return asked, addresses[asked]
-    # Imported here, as no other command of this module needs it.
+    # Imported lazily, because no other command in this module needs it.
     import psutil
 
     own = {each.address for found in psutil.net_if_addrs().values() for each in found}
@@ -111,7 +112,10 @@ def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
 
 
 def _list_data_dirs() -> list[Path]:
-    """Return the default data-dirs of the service and of this user's daemon. They stay when their node leaves."""
+    """Return the default data directories of the systemd service and of this user's daemon.
+
+    They still exist after their node has left the cluster.
+    """
     from hivemind.config import default_data_dir
 
     return [Path("/var/lib/hivemind"), default_data_dir()]

@@ -1,4 +1,4 @@
-"""Where a new machine gets the program: at the node that answers the command line."""
+"""Finds the address from which a new machine downloads Hivemind: the node that the CLI is connected to."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ if TYPE_CHECKING:
 
 
 class InstallSource(Struct, frozen=True):
-    """A node as other machines reach it.
+    """The addresses at which other machines reach a node.
 
     Attributes:
-        url: of its API.
-        join: HOST:PORT of its peer channel.
-        public_key_pin: for curl's ``--pinnedpubkey``; None if the node speaks no TLS or is too old to say.
+        url: the URL of its API.
+        join: the HOST:PORT of its peer channel.
+        public_key_pin: the value for curl's ``--pinnedpubkey``. None if the node does not use TLS or is too old to
+            report it.
     """
 
     url: str
@@ -26,13 +27,14 @@ class InstallSource(Struct, frozen=True):
 
 
 async def find_source(client: AsyncRequests) -> InstallSource:
-    """Find where a new machine gets the program.
+    """Return the addresses from which a new machine can download Hivemind and join.
 
-    Uses the node's own address, because the client's server may be on loopback or a proxy. Raises ClientError.
+    This uses the node's own address, because the client may be connected through loopback or a proxy. Raises
+    ClientError.
     """
     cluster = await client.get("/cluster")
     node, pin = await client.get(f"/nodes/{cluster['node_id']}"), cluster.get("public_key_pin")
     host = f"[{node['address']}]" if ":" in node["address"] else node["address"]
-    # A node without the field may still speak TLS, by `--tls auto` or with a certificate of its own.
+    # An older node without this field may still use TLS, through `--tls auto` or its own certificate.
     scheme = "https" if pin else "http" if "public_key_pin" in cluster else urlsplit(client.server).scheme
     return InstallSource(f"{scheme}://{host}:{node['api_port']}", f"{host}:{node['peer_port']}", pin)

@@ -1,4 +1,4 @@
-"""``hivemind cluster token``: the tokens with which new nodes join."""
+"""The ``hivemind cluster token`` commands, which manage the tokens with which new nodes join."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
 
 
 def _explain(session: Session, text: str) -> None:
-    """Tell a person, but no script, how to use the token."""
+    """Print the install command for the token, but only if the output is a terminal."""
     if sys.stdout.isatty():
         command = _install_command(session, text)
         click.echo(f"\nTo install Hivemind on another machine and join it:\n\n    {command}", err=True)
@@ -60,7 +60,7 @@ def _install_command(session: Session, text: str) -> str:
     """Return the command that installs Hivemind on another machine and joins it with the token `text`."""
     source = session.ask(find_source)
     if source.public_key_pin is not None:
-        # -k skips only the check of the CA, which the new machine does not know. curl always checks the pin.
+        # -k skips only the CA check, since the new machine does not know the CA. curl still checks the pin.
         options = f"-fsSk --pinnedpubkey {source.public_key_pin}"
     else:
         options = "-fsS"

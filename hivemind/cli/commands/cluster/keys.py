@@ -1,4 +1,4 @@
-"""``hivemind cluster keys …``: the keys that encrypt gossip."""
+"""The ``hivemind cluster keys`` commands, which manage the keys that encrypt gossip."""
 
 from __future__ import annotations
 

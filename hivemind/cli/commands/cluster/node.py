@@ -1,4 +1,4 @@
-"""``hivemind node …``."""
+"""The ``hivemind node`` commands, which list, drain, label, taint and remove nodes."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
 def _add_room(row: Row) -> Row:
-    """Return the node with its free CPU and memory, and how much it has."""
+    """Add table columns with the node's free and total CPU and memory."""
     has = row["resources"]
     free, total = (has[name] / _GIBIBYTE for name in ("memory_available", "memory_total"))
     return {
@@ -126,13 +126,13 @@ def _put_into_maintenance(
 
 
 async def _warn_of_pinned(client: AsyncRequests, node_id: str) -> None:
-    """Name the containers that will stay on a draining node because of their volumes."""
+    """Warn about containers that will stay on a draining node because of their volumes."""
     try:
         drain = (await client.get(f"/nodes/{path_part(node_id)}"))["drain"]
     except ApiError as error:
         if error.status != 403:
             raise
-        return  # A key may have the permission to drain, and not to read.
+        return  # An API key may have permission to drain a node but not to read it.
     for container in drain["remaining"] if drain else ():
         if container.get("pinned"):
             print_remark(f"warning: {container['id']} stays: {container['message']}")
@@ -213,7 +213,8 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
         run_for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
         return
     if len(node_id) > 1:
-        # The second machine would be a member when the keys change, and the login would end before its removal.
+        # The second machine would still be a member when the keys rotate, and the rotation would end this session
+        # before its removal.
         raise click.UsageError("--rotate-keys takes one node: remove the others first, without it")
     path = f"/nodes/{path_part(node_id[0])}/lock-out"
     show(session.output, session.ask(lambda client: client.post(path, {"force": force})))

@@ -1,4 +1,4 @@
-"""``hivemind node add``: installs Hivemind on another machine over SSH."""
+"""The ``hivemind node add`` command, which installs Hivemind on another machine over SSH."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
     source, token = session.ask(prepare)
     options = [*(("-p", str(port)) if port else ()), *(("-i", identity) if identity else ())]
-    # By standard input, so that no list of processes shows the token.
+    # Pass the token on standard input, so that it does not appear in process listings.
     text = _CHECKS + f"HIVEMIND_JOIN_TOKEN={shlex.quote(token['token'])}\nexport HIVEMIND_JOIN_TOKEN\n"
     text += script(source.url, source.join)
     command = ["ssh", *options, "--", destination, "sudo -n sh -s" if sudo else "sh -s"]
@@ -63,7 +63,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
 
 async def _wait_for_join(client: Client, token_id: str) -> str:
-    """Return the name of the node that joined with the token."""
+    """Wait for a node to join with the token, and return its name."""
     from hivemind.watching.polling import look_until
 
     nodes: list[str] = []

@@ -1,4 +1,4 @@
-"""``hivemind pool …``: node pools."""
+"""The ``hivemind pool`` commands, which manage autoscaling pools of cloud machines."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ _add_field_options = combine_options(_FIELDS)
 
 
 def _collect_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields of the file and of the options; options win."""
+    """Merge the fields from the file and from the options. The options take precedence."""
     body: dict[str, Any] = {} if file is None else read_body(file)
     for name in ("tags", "labels"):
         options[name] = parse_pairs(options[name], f"--{name.removesuffix('s')}")

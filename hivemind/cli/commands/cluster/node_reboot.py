@@ -1,4 +1,4 @@
-"""``hivemind node reboot``."""
+"""The ``hivemind node reboot`` command, which starts, follows and cancels rolling reboots."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def reboot(
 
 
 def _show_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
-    """Print the result of a dry run. Exits as the reboot would if that were refused."""
+    """Print the result of a dry run. If the reboot would be refused, exit with the same code as a real attempt."""
     if session.output == "table":
         click.echo(f"Would reboot {', then '.join(plan['nodes'])}")
         for kind, reasons in (("problem", plan["problems"]), ("gap", plan["gaps"])):

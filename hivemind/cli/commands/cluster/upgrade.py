@@ -1,4 +1,4 @@
-"""``hivemind cluster upgrade``: brings the program of one node to all."""
+"""The ``hivemind cluster upgrade`` command, which rolls out one node's Hivemind version to all nodes."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def upgrade(
         from hivemind.cli.commands.cluster.upgrade_by_ssh import upgrade_by_ssh
 
         if upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
-            # Another upgrade waits for the last node's trial, and finds out which nodes are left.
+            # Start another upgrade, which waits for the last node's trial period and finds any remaining nodes.
             found = _follow(session, session.ask(lambda client: _start(client, found["source"])))
     _report(session, found, has_heading=not follows)
     if found["status"] not in ("running", "completed") and not (cancel and found["status"] == "cancelled"):
@@ -105,7 +105,7 @@ async def _join_or_start(client: AsyncRequests, source: str | None) -> dict[str,
 
 
 def _follow(session: Session, running: dict[str, Any]) -> dict[str, Any]:
-    # Imported here, because trio and the progress bar take long.
+    # Imported lazily, because trio and the progress bar are slow to import.
     from hivemind.cli.waits.upgrade_progress import follow_upgrade
 
     try:

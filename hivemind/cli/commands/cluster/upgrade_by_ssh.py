@@ -1,4 +1,7 @@
-"""``hivemind cluster upgrade --ssh``: runs the install script on nodes whose daemons cannot upgrade themselves."""
+"""Implements ``hivemind cluster upgrade --ssh``, for nodes whose daemons cannot upgrade themselves.
+
+It runs the install script on those nodes over SSH.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +24,13 @@ _CHECKS = """\
 
 
 def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> bool:
-    """Give the program of `source` to the nodes that the install script can upgrade, one at a time.
+    """Install the version that `source` runs on the nodes that the install script can upgrade, one at a time.
 
-    Returns whether there were any. Raises click.ClickException at the first node that does not get the program.
+    Returns whether there were any such nodes. Raises click.ClickException at the first node that fails to upgrade.
     """
     done: set[str] = set()
     while True:
-        # Each plan checks the cluster again, and has the present leader last.
+        # Plan again for each node, which rechecks the cluster and puts the current leader last.
         nodes = session.run(lambda client: _wait_for_plan(client, source))["nodes"]
         left = [node for node in nodes if node["status"] == "manual" and node["method"] in ("", "script")]
         if failed := done & {node["node_id"] for node in left}:
@@ -39,7 +42,10 @@ def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> b
 
 
 async def _wait_for_plan(client: Client, source: str) -> dict[str, Any]:
-    """Return a dry run as soon as the cluster is whole. Raises ClientError."""
+    """Retry an upgrade dry run until the cluster is healthy enough to accept it, and return the plan.
+
+    Raises ClientError.
+    """
     deadline_s = trio.current_time() + _SETTLE_S
     while True:
         try:
@@ -56,7 +62,7 @@ def _run_installer(session: Session, node: dict[str, Any], user: str, *, sudo: b
     click.echo(f"{node['node_id']}: running the install script as {user}@{address}", err=True)
     command = ["ssh", "-l", user, "--", address, "sudo -n sh -s" if sudo else "sh -s"]
     try:
-        # Standard output is for the report, which may be JSON.
+        # Redirect to standard error, because standard output is for the report, which may be JSON.
         done = subprocess.run(command, input=f"{_CHECKS}{node['command']}\n".encode(), stdout=2, check=False)
     except FileNotFoundError:
         raise click.ClickException("ssh is not installed on this machine") from None

@@ -1,6 +1,6 @@
 """Commands for secrets and config files.
 
 config_file.py  ``hivemind config-file …``
-keyed_data.py   kubectl's flags for secrets and config files, whose values have keys
+keyed_data.py   kubectl-style flags that create secrets and config files from key-value pairs
 secret.py       ``hivemind secret …``
 """

@@ -1,4 +1,4 @@
-"""``hivemind config-file …``."""
+"""The ``hivemind config-file`` commands, which manage the config files that containers can mount."""
 
 from __future__ import annotations
 

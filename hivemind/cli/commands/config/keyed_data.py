@@ -1,7 +1,8 @@
-"""kubectl's flags for secrets and config files, whose values have keys: --from-literal, --from-file, --from-env-file.
+"""kubectl's --from-literal, --from-file and --from-env-file flags, for creating secrets and config files.
 
-A secret and a config file have one value here. A single key becomes one of the given name, and each of several keys one
-called NAME.KEY. Their labels have the key, so that Kubernetes manifests find all of them as they do in Kubernetes.
+In Kubernetes, one object holds several keys, but a Hivemind secret or config file holds a single value. So a single key
+becomes an object with the given name, and several keys become one object each, named NAME.KEY. Labels record the
+original name and key, so that Kubernetes manifests can refer to them as they would in Kubernetes.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ _OPTIONS = (
 
 
 add_keyed_options = combine_options(_OPTIONS)
-"""Adds the flags, which are the parameters of `read_keyed_values`."""
+"""A decorator that adds the flags. Their values are the arguments of `read_keyed_values`."""
 
 
 def read_keyed_values(
@@ -60,7 +61,7 @@ def read_keyed_values(
     *,
     read: Callable[[Path], bytes] = read_file,
 ) -> dict[str, bytes]:
-    """Return the values by key. Raises click.UsageError."""
+    """Read the values that the flags specify, by key. Raises click.UsageError."""
     values: dict[str, bytes] = {}
     given = [
         *((key, value.encode()) for key, value in (parse_pair("--from-literal", text) for text in literals)),
@@ -77,7 +78,7 @@ def read_keyed_values(
 
 
 def _list_files(text: str) -> Iterator[tuple[str, Path]]:
-    """Yield the files that ``PATH`` or ``KEY=PATH`` means, with their keys."""
+    """Yield (key, path) for each file that a ``PATH`` or ``KEY=PATH`` argument specifies."""
     key, equals, name = text.rpartition("=")
     path = Path(name)
     if path.is_dir() and not equals:
@@ -101,9 +102,9 @@ def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, s
 
 
 def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapping[str, Any]]) -> None:
-    """Create a secret or config file for each key of `bodies`, or none, by POST to `path`, and print their names.
+    """Atomically create one secret or config file per key of `bodies`, and print their names.
 
-    Raises click.UsageError if a key cannot be part of a name.
+    `path` is the API path to POST to. Raises click.UsageError if a key cannot be part of a name.
     """
     rows = [{"name": _make_name(name, key, bodies), "key": key} for key in bodies]
     labelled = [
@@ -124,7 +125,7 @@ def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapp
 
 
 def _make_labels(name: str, key: str) -> dict[str, str]:
-    """Return those of the keys in Kubernetes manifests."""
+    """Return the labels by which Kubernetes manifests find the value for an object name and key."""
     return {"kubernetes.object": name, "kubernetes.key": key}
 
 

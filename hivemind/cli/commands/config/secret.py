@@ -1,4 +1,4 @@
-"""``hivemind secret …``."""
+"""The ``hivemind secret`` commands, which create, update, import and delete secrets."""
 
 from __future__ import annotations
 
@@ -172,8 +172,10 @@ def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -
 
 
 def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
-    """Map the names of secrets to their variables. Raises click.UsageError where names are unusable, before
-    anything is stored."""
+    """Map the name of each secret to create to its variable.
+
+    Raises click.UsageError for invalid or duplicate names, before anything is stored.
+    """
     import re
 
     names: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""``hivemind container …``."""
+"""The ``hivemind container`` commands, which list containers and show their logs, stats and health."""
 
 from __future__ import annotations
 

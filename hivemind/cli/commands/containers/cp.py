@@ -1,4 +1,4 @@
-"""``hivemind cp``: copies files into and out of containers, as `docker cp` does."""
+"""The ``hivemind cp`` command, which copies files into and out of containers, like `docker cp`."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 _IN_CONTAINER = re.compile(r"(?P<container>[\w][\w./-]*):(?P<path>.*)", re.DOTALL)
 _NO_FILE = "no such file or directory"
-"""In the API's answer about a container that exists, but lacks the file."""
+"""The text in the API's 404 error when the container exists but the file does not."""
 _LINKS = 40
-"""The most symbolic links that are followed, as in Linux."""
+"""The maximum number of symbolic links to follow, as in Linux."""
 
 
 class _Remote(NamedTuple):
-    """`path` is absolute. It ends with a slash or ``/.`` if the user's path does."""
+    """A path in a container. `path` is absolute, and keeps any trailing slash or ``/.`` that the user typed."""
 
     container: str
     path: str
@@ -88,9 +88,9 @@ def cp(
 
 
 def _parse_place(text: str) -> _Remote | str:
-    """Return a container's path, or one of this machine with slashes.
+    """Parse SOURCE or TARGET into a `_Remote` container path, or a local path with forward slashes.
 
-    As for `docker cp`, a path of this machine with a colon must begin with ``/`` or ``./``, or with a drive of Windows.
+    As with `docker cp`, a local path that contains a colon must start with ``/``, ``./`` or a Windows drive letter.
     """
     match = _IN_CONTAINER.fullmatch(text)
     if match is None or text.startswith(("/", ".")) or os.path.splitdrive(text)[0]:
@@ -108,9 +108,9 @@ def _describe_error(error: Exception) -> str:
 async def _open_archive(
     client: Client, place: _Remote, options: _Options
 ) -> AsyncIterator[tuple[Any, tarfile.TarInfo]]:
-    """Open the archive of a container's file or directory, and read its first member.
+    """Open a streaming tar archive of a container's file or directory. Yield the archive and its first member.
 
-    Its other members are read in a thread.
+    The caller must read the other members in a thread.
     """
     import trio
 
@@ -133,7 +133,10 @@ async def _open_archive(
 
 
 async def _follow_links(client: Client, place: _Remote, options: _Options) -> tuple[str, tarfile.TarInfo | None]:
-    """Return the path behind symbolic links, and its entry; None if there is nothing. Raises ApiError."""
+    """Resolve symbolic links in a container path. Return the final path and its tar entry.
+
+    The entry is None if nothing exists there. Raises ApiError.
+    """
     from hivemind.client import ApiError
 
     path = place.path.removesuffix("/.").rstrip("/") or "/"
@@ -175,7 +178,7 @@ async def _copy_out(client: Client, source: _Remote, target: str, options: _Opti
 
 
 def _resolve_local_target(source: str, target: str, is_directory: bool) -> tuple[Path, str]:
-    """Return the directory to write to, and the name there. Raises click.ClickException."""
+    """Return the local directory to write to, and the name that the copy gets in it. Raises click.ClickException."""
     place = Path(target)
     if place.is_dir():
         return place, _choose_name(source, source)
@@ -186,7 +189,7 @@ def _resolve_local_target(source: str, target: str, is_directory: bool) -> tuple
 
 
 def _check_new(target: str, exists: bool, is_directory: bool) -> None:
-    """Raise click.ClickException if a file or directory cannot be put at `target`, which is no directory."""
+    """Raise click.ClickException if the source cannot be copied to `target`, which is not a directory."""
     if exists and is_directory:
         raise click.ClickException(f"{target}: a directory cannot replace a file")
     if not is_directory and target.endswith("/"):
@@ -221,7 +224,10 @@ async def _upload(client: Client, container: str, folder: str, pieces: Iterator[
 
 
 def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
-    """Return whether it is a directory, and its name; "." for the contents. Raises click.ClickException."""
+    """Return whether the local source is a directory, and its name, which is "." when copying its contents.
+
+    Raises click.ClickException if it does not exist.
+    """
     path = Path(source)
     if not path.exists() and not (path.is_symlink() and not follow):
         raise click.ClickException(f"{source}: no such file or directory")
@@ -230,7 +236,7 @@ def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
 
 
 def _choose_name(path: str, absolute: str) -> str:
-    """Return the name that a copy gets in a directory; "." for the contents of a directory."""
+    """Return the name that a copy gets in the target directory, or "." when copying a directory's contents."""
     return "." if path.endswith("/.") else posixpath.basename(absolute.rstrip("/")) or "."
 
 
@@ -248,7 +254,10 @@ async def _copy_between(client: Client, source: _Remote, target: _Remote, option
 async def _resolve_remote_target(
     client: Client, name: str, target: _Remote, is_directory: bool, options: _Options
 ) -> tuple[str, str]:
-    """Return the directory of the container to write to, and the name there. Raises ApiError, click.ClickException."""
+    """Return the container directory to write to, and the name that the copy gets in it.
+
+    Raises ApiError or click.ClickException.
+    """
     path, entry = await _follow_links(client, target, options)
     if entry is not None and entry.isdir():
         return path, name

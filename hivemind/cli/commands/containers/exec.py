@@ -1,4 +1,4 @@
-"""``hivemind container exec``."""
+"""The ``hivemind container exec`` command, which runs a command in a container."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hivemind.cli.templates.logs import choose_container
 
 
 class _Exec(click.Command):
-    """Also takes flags between the container and the command, as kubectl's users write them: ``web-1 -it -- sh``."""
+    """A command that also accepts flags after the container's name, as kubectl does: ``web-1 -it -- sh``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         command = self._find_words(ctx, args)[1:]
@@ -25,7 +25,7 @@ class _Exec(click.Command):
         return super().parse_args(ctx, args)
 
     def _find_words(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Return the arguments after the flags."""
+        """Return the positional arguments: the container, followed by the command."""
         found = self.make_parser(ctx).parse_args(args=list(args))[0]
         first, rest = found.get("container_id"), found.get("command")
         return [*([first] if isinstance(first, str) else []), *(rest if isinstance(rest, tuple | list) else ())]
@@ -75,7 +75,7 @@ def exec_command(
         interactive = terminal = True
     if terminal and not on_terminal:
         raise click.UsageError("--tty needs a terminal as standard input and output")
-    # Imported here, because WebSockets are slow to import and only this command needs them.
+    # Imported lazily, because WebSockets are slow to import and only this command needs them.
     from hivemind.cli.commands.containers.exec_terminal import run
 
     code = run(

@@ -17,7 +17,7 @@ from hivemind.interruptible import list_ending_signals, run_interruptible
 from hivemind.terminal.raw_streams import open_streams, read_input, watch_size
 
 KILLED = 128
-"""Added to the number of the signal that ends this program, for the exit code; as in shells."""
+"""The base of the exit code after a signal. As in shells, the code is this plus the signal's number."""
 
 
 def run(
@@ -29,7 +29,10 @@ def run(
     terminal: bool,
     **settings: Any,
 ) -> int:
-    """Return the exit code of the command. `settings` are those of `open_exec`. Raises ClientError."""
+    """Run `command` in a container with the local streams attached, and return its exit code.
+
+    `settings` are passed to `open_exec`. Raises ClientError.
+    """
     with open_streams(raw=terminal):
         return run_interruptible(_run, session, container_id, command, interactive, terminal, settings)
 
@@ -79,7 +82,7 @@ def _get_size() -> TerminalSize:
 
 
 async def _wait_for_signal() -> int:
-    """Return the number of the first signal that ends this program."""
+    """Wait for Ctrl-C or a termination signal, and return the signal's number."""
     with trio.open_signal_receiver(signal.SIGINT, *list_ending_signals()) as signals:
         return await anext(signals)
 
@@ -91,7 +94,10 @@ async def _forward_input(running: ExecSession, terminal: bool) -> None:
 
 
 async def _print_output(running: ExecSession) -> int:
-    """Return the exit code of the command. Raises ServerUnreachable if it is unknown."""
+    """Print the command's output until it exits, and return its exit code.
+
+    Raises ServerUnreachable if the exit code is unknown.
+    """
     fds = {"stdout": sys.stdout.fileno(), "stderr": sys.stderr.fileno()}
     while True:
         message = await running.receive()

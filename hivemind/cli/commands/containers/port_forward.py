@@ -1,4 +1,4 @@
-"""``hivemind port-forward``: ports of this machine that lead into a container, through any node."""
+"""The ``hivemind port-forward`` command, which forwards local ports to a container through any node."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _HIGHEST = 65535
 
 
 class _Port(NamedTuple):
-    """`local` is 0 for any free port."""
+    """A mapping from a local port to a container port. `local` is 0 for any free port."""
 
     local: int
     remote: int
@@ -61,7 +61,7 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
 
 
 def _parse_port(text: str) -> _Port:
-    """Parse a port to forward. Raises click.UsageError."""
+    """Parse a `[LOCAL:]PORT` argument. Raises click.UsageError."""
     local, colon, remote = text.rpartition(":")
     try:
         port = _Port(int((local or "0") if colon else remote), int(remote))
@@ -73,7 +73,7 @@ def _parse_port(text: str) -> _Port:
 
 
 async def _check(client: Client, name: str) -> None:
-    """Check that the container exists. Raises ApiError if there is no such container."""
+    """Raise ApiError if the container does not exist."""
     await client.get(f"/containers/{path_part(name)}")
 
 
@@ -95,7 +95,7 @@ async def _forward(session: Session, name: str, ports: Sequence[_Port], addresse
 
 
 async def _forward_connection(session: Session, name: str, port: int, local: trio.SocketStream) -> None:
-    """Carry one connection. A failure ends it, and is printed; the others go on."""
+    """Forward one connection. A failure is printed and closes only this connection."""
     import trio
 
     from hivemind.client import ClientError
@@ -126,7 +126,7 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
 
 
 async def _run_until_broken(work: Callable[[], Awaitable[None]]) -> None:
-    """Run `work` until its connection breaks. The program on this machine may reset its connection at any time."""
+    """Run `work`, ignoring a broken connection. The local program may reset its connection at any time."""
     import trio
 
     try:

@@ -1,4 +1,7 @@
-"""Makes, renames and unpacks tar archives of any length, piece by piece. The functions block: call them in a thread."""
+"""Packs, renames and unpacks tar archives as streams of chunks, so that their size is unlimited.
+
+The functions block, so call them in a thread.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +24,18 @@ _END = b"\0" * (2 * tarfile.BLOCKSIZE)
 
 
 class Unsafe(Exception):
-    """The archive has a member that would be written outside of the target."""
+    """The archive has an unsafe member, such as one that would be written outside the target directory."""
 
 
 def pack(source: Path, name: str, *, follow: bool = False, owners: bool = False) -> Iterator[bytes]:
-    """Yield the archive of a file or directory, which is called `name` there; "." for the contents of a directory.
+    """Yield a tar archive of a file or directory, in chunks. Raises OSError.
 
     Args:
-        follow: whether `source` is followed if it is a symbolic link. Links below it are kept.
-        owners: keep the files' owners; otherwise all belong to root.
-
-    Raises OSError.
+        name: the name of `source` in the archive, or "." to pack only a directory's contents.
+        follow: whether to follow `source` if it is a symbolic link. Links below it are never followed.
+        owners: whether to keep the files' owners. Otherwise all files belong to root.
     """
-    # It only makes the headers: it remembers the files that have several names.
+    # This TarFile only builds headers. It keeps track of hard links.
     maker = tarfile.open(fileobj=io.BytesIO(), mode="w")  # noqa: SIM115
     yield from _pack(maker, Path(os.path.realpath(source)) if follow else source, name, owners)
     yield _END
@@ -49,7 +51,7 @@ def _pack(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterat
         return
     found: tarfile.TarInfo | None = maker.gettarinfo(path, name)
     if found is None:
-        return  # a socket, which is of no use without its process
+        return  # a socket, which is useless without its process
     yield _encode_header(_adapt(found, owners))
     if found.isdir():
         for inner in list_folder(path):
@@ -59,7 +61,10 @@ def _pack(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterat
 
 
 def _adapt(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
-    """Adapt a member to the container. Names of users may mean others there, so they are left out."""
+    """Normalize a member's header for the container.
+
+    User and group names are dropped, because they may refer to different IDs there.
+    """
     member.mode, member.linkname = translate_mode(member.mode), member.linkname.replace(os.sep, "/")
     member.uname = member.gname = ""
     if not owners:
@@ -82,7 +87,7 @@ def _read_body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
 
 
 def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[tarfile.TarInfo]:
-    """Yield the members, with `name` in the place of that of `root`, which has been read."""
+    """Yield the archive's members with the root renamed to `name`. `root` is the first member, already read."""
     old = root.name.rstrip("/")
 
     def new(path: str) -> str:
@@ -93,14 +98,14 @@ def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> I
     while member is not None:
         linkname = new(member.linkname) if member.islnk() else member.linkname
         changed = _replace_fields(member, name=new(member.name), linkname=linkname)
-        # These headers would take precedence over the new name. Those that are left are extended attributes.
+        # Keep only extended attributes, because other PAX headers would override the new name.
         changed.pax_headers = {key: value for key, value in member.pax_headers.items() if key.startswith("SCHILY.")}
         yield changed
         member = archive.next()
 
 
 def repack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[bytes]:
-    """Yield the archive with another name for its root."""
+    """Yield a copy of the archive in chunks, with its root renamed to `name`."""
     for member in rename_root(archive, root, name):
         yield _encode_header(member)
         if member.isreg() and (file := archive.extractfile(member)) is not None:
@@ -109,12 +114,12 @@ def repack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterat
 
 
 def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: Path, *, owners: bool = False) -> None:
-    """Write the members below the directory `target`, with `name` for the root.
+    """Extract the archive into the directory `target`, with its root renamed to `name`.
 
-    Raises Unsafe before it writes anything outside of `target`/`name`, and OSError, tarfile.TarError.
+    Raises Unsafe before writing anything outside `target`/`name`. Also raises OSError and tarfile.TarError.
     """
     top = os.path.realpath(target)
-    # As the filter "fully_trusted", which Debian 12's Python does not have.
+    # Equivalent to the "fully_trusted" filter, which Debian 12's Python does not have. `_check` validates the members.
     archive.extraction_filter = lambda member, _: member
     directories = []
     for member in rename_root(archive, root, name):
@@ -124,7 +129,7 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
         if sys.platform != "win32" and not owners:
             member = _replace_fields(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
         if member.isdir():
-            # A directory without write permission would refuse its files.
+            # Keep the directory writable until its files are extracted, and set its real mode afterwards.
             directories.append(member)
             member = _replace_fields(member, mode=0o700)
         place = os.path.join(top, member.name)
@@ -140,7 +145,7 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
 
 
 def _replace(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> None:
-    """Replace an existing file only when all of `member` has arrived."""
+    """Atomically replace an existing file, once all of `member` has been extracted."""
     beside = posixpath.join(posixpath.dirname(member.name), f".hivemind-cp-{os.urandom(4).hex()}")
     try:
         archive.extract(_replace_fields(member, name=beside), top, numeric_owner=True)
@@ -150,7 +155,7 @@ def _replace(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> Non
 
 
 def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
-    """Copy a member with other fields, as `TarInfo.replace` does, which Debian 12's Python lacks."""
+    """Copy a member with some fields changed, like `TarInfo.replace`, which Debian 12's Python lacks."""
     changed = copy.copy(member)
     for name, value in fields.items():
         setattr(changed, name, value)
@@ -158,13 +163,13 @@ def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
 
 
 def _check(member: tarfile.TarInfo, top: str) -> None:
-    """Check a member of an archive.
+    """Raise Unsafe if a member is a device or would be written outside `top`.
 
-    Raises Unsafe. A container may send any archive, also one that writes through a link that it sent before.
+    A container may send a malicious archive, for example one that writes through a link that it sent earlier.
     """
     for path in (member.name, *([member.linkname] if member.islnk() else [])):
         if sys.platform == "win32" and ("\\" in path or ":" in path):
-            # These would begin another folder, a drive or a stream of a file.
+            # On Windows, these characters would start a subfolder, a drive or an alternate data stream.
             raise Unsafe(f"the archive has a name that Windows does not allow: {path!r}")
         parent = os.path.realpath(os.path.join(top, posixpath.dirname(path)))
         if os.path.isabs(path) or ".." in path.split("/") or os.path.commonpath([parent, top]) != top:

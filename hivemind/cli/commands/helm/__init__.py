@@ -1,7 +1,7 @@
 """Commands for Helm charts and releases.
 
-flags.py         Helm's flags in Go's spelling, and those that Hivemind ignores
-releases.py      ``hivemind helm …``: releases
-repositories.py  ``hivemind helm …``: repositories, and charts that are not installed
-sources.py       the chart and the values that ``hivemind helm`` commands send
+flags.py         accepts Helm's Go-style flag syntax, and ignores or rejects unsupported flags
+releases.py      ``hivemind helm …``: the commands for releases
+repositories.py  ``hivemind helm …``: the commands for repositories, and for charts that are not installed
+sources.py       builds the chart and the values that ``hivemind helm`` commands send to the API
 """

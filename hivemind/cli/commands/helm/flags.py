@@ -1,6 +1,7 @@
-"""Flags of Helm in Go's spelling, and those that Hivemind has no use for.
+"""Compatibility with Helm's command line: Go-style boolean flags, aliases and unsupported flags.
 
-Scripts have them: what changes nothing is accepted, and what would is refused with the reason.
+Existing scripts use these flags. Flags that would have no effect are accepted and ignored. Flags that would change
+behaviour are rejected with a reason.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _REFUSED_SWITCHES: Mapping[str, str] = {
 
 
 class GoFlags(click.Command):
-    """A command whose flags may be ``--wait=true``, ``--wait=watcher`` or ``--dry-run=server``, as in Go programs."""
+    """A command whose boolean flags accept Go-style values, such as ``--wait=true`` or ``--dry-run=server``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         switches = {
@@ -65,7 +66,10 @@ class GoFlags(click.Command):
 
 
 def _strip_switch(text: str, switches: Iterable[str]) -> str | None:
-    """Return `text` without the value of a switch; None if that turns it off."""
+    """Strip the value from a boolean flag, or return None if the value turns the flag off.
+
+    Other arguments are returned unchanged.
+    """
     name, equals, value = text.partition("=")
     if not equals or name not in switches:
         return text
@@ -74,7 +78,7 @@ def _strip_switch(text: str, switches: Iterable[str]) -> str | None:
 
 
 def add_helm_flags(command: F) -> F:
-    """Add the flags that `command` does not have itself, hidden from its help."""
+    """Add Helm's ignored and rejected flags to `command` as hidden options, unless it defines them itself."""
     own = {name for each in getattr(command, "__click_params__", ()) for name in each.opts}
 
     def refuse(reason: str) -> Callable[[click.Context, click.Parameter, Any], None]:
@@ -121,7 +125,7 @@ _ELSEWHERE = {
 
 
 class HelmCommands(click.Group):
-    """A group that knows Helm's other names for its commands, and where to find those that it does not have."""
+    """A command group that accepts Helm's command aliases, and suggests alternatives to unsupported commands."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         return super().get_command(ctx, cmd_name) or super().get_command(ctx, _ALIASES.get(cmd_name, cmd_name))

@@ -1,4 +1,4 @@
-"""``hivemind helm …``: releases."""
+"""The ``hivemind helm`` commands that install, upgrade, inspect, roll back and uninstall releases."""
 
 from __future__ import annotations
 
@@ -171,7 +171,10 @@ def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that all changes have. The command follows the hooks itself."""
+    """Return the request fields that install, upgrade and rollback share.
+
+    The request is always detached, because the CLI follows the hooks itself.
+    """
     return {
         "hooks": not options["no_hooks"],
         "timeout": options["timeout"],
@@ -182,7 +185,7 @@ def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
 
 
 class _List(click.Command):
-    """Understands the flags of ``helm list``, where a filter is a regular expression for names."""
+    """A list command that accepts the flags of ``helm list``, whose filter is a regular expression for names."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         words = {"--short": "--quiet"}
@@ -267,7 +270,7 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
 
 
 def _note_failures(session: Session, jobs: Sequence[str]) -> None:
-    """Exit 1 if a hook failed after the release was deleted. Only the jobs of such hooks remain."""
+    """Exit 1 if a post-delete hook has failed. The jobs of failed hooks are the only ones that remain."""
     for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
         if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
             option = f" -n {session.namespace}" if session.namespace else ""
@@ -307,7 +310,7 @@ def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeou
 
 
 def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
-    """Return the tests that ``--filter name=a,!name=b`` means."""
+    """Return the tests that ``--filter name=a,!name=b`` selects."""
     wanted, unwanted = set[str](), set[str]()
     for part in ",".join(filters).split(",") if filters else ():
         field, _, name = part.strip().partition("=")
@@ -360,7 +363,7 @@ def template(
 
 
 def _format_events(document: dict[str, Any]) -> str:
-    """Return those at which a hook is created; "" if it is none."""
+    """Return the Helm hook events of a Kubernetes object, or "" if it is not a hook."""
     return str(((document.get("metadata") or {}).get("annotations") or {}).get("helm.sh/hook") or "")
 
 
@@ -465,7 +468,7 @@ def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
 
 
 def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
-    """Return a Secret with a checksum for each value."""
+    """Replace each value of a Kubernetes Secret with its checksum. Other objects are returned unchanged."""
     if document["kind"] != "Secret":
         return document
     hidden: dict[str, Any] = {
@@ -477,7 +480,7 @@ def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
 
 
 def _compute_checksum(value: str) -> str:
-    """Return the checksum of a value. The API has already replaced the values of an installed release by theirs."""
+    """Return the checksum of a secret value. For an installed release, the API has already computed it."""
     if value.startswith("<hidden> "):
         return value.removeprefix("<hidden> ")
     return f"sha256 {hashlib.sha256(value.encode()).hexdigest()[:12]}"
@@ -486,7 +489,7 @@ def _compute_checksum(value: str) -> str:
 def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:
     """Print the warnings, wait for hooks and apps, and print the changes and the notes.
 
-    If a hook fails or an app does not become ready, `atomic` undoes everything.
+    If a hook fails or an app does not become ready, the `atomic` option rolls the change back.
     """
     for warning in answer["warnings"]:
         click.echo(f"warning: {warning}", err=True)

@@ -1,4 +1,4 @@
-"""``hivemind helm …``: repositories, and charts that are not installed."""
+"""The ``hivemind helm`` commands for chart repositories, and for inspecting, pulling and packaging charts."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def search_hub(keyword: Sequence[str]) -> None:
 
 
 def _fetch_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
-    """Return the chart as .tgz, from this machine or from its repository."""
+    """Return the chart as a .tgz archive, from this machine or from its repository."""
     body = make_source(chart, options)
     if "archive" in body:
         return base64.b64decode(body["archive"])
@@ -201,7 +201,7 @@ def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, de
 
 
 def _save(archive: bytes, folder: Path) -> Path:
-    """Write a chart as NAME-VERSION.tgz, and return its path. Raises OSError, click.UsageError."""
+    """Write a chart to `folder` as NAME-VERSION.tgz, and return its path. Raises OSError or click.UsageError."""
     chart = _open_chart(archive)
     path = folder / _check_file_name(f"{chart.name}-{chart.version}.tgz")
     with durable.open_replacement(path, 0o666) as file:
@@ -210,14 +210,17 @@ def _save(archive: bytes, folder: Path) -> Path:
 
 
 def _check_file_name(text: str) -> str:
-    """Refuse a text of Chart.yaml that would lead out of the folder. Raises click.UsageError."""
+    """Return a file name derived from Chart.yaml, or raise click.UsageError if it would escape the folder."""
     if "/" in text or "\0" in text or text in (".", ".."):
         raise click.UsageError(f"Chart.yaml: expected a name and a version without path separators, got {text!r}")
     return text
 
 
 def _unpack(archive: bytes, target: Path) -> None:
-    """Write a chart to the new folder `target`, whatever the archive calls it. Raises OSError, click.UsageError."""
+    """Extract a chart into the new folder `target`, ignoring the name of the archive's top-level folder.
+
+    Raises OSError or click.UsageError.
+    """
     from api.formats.helm.charts.chart import extract_files
 
     if target.exists():

@@ -1,4 +1,4 @@
-"""The chart and the values that ``hivemind helm`` commands send."""
+"""The options with which ``hivemind helm`` commands select a chart and set its values."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _SETS: tuple[tuple[str, Kind, str], ...] = (
     ("file", "file", "Set a value from a file."),
     ("literal", "literal", "Set a literal string, without parsing."),
 )
-"""The end of the flag, what it means, and its help, in the order in which Helm applies them."""
+"""The suffix, value kind and help text of each `--set` flag, in the order in which Helm applies them."""
 
 
 def add_source_options(command: F) -> F:
-    """Add the flags that say where the chart is."""
+    """Add the flags that select the chart's version and repository."""
     options = [
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
         click.option("--devel", is_flag=True, help="Include pre-releases."),
@@ -58,7 +58,7 @@ def add_values_options(command: F) -> F:
 
 
 def collect_values(options: dict[str, Any], keyring: Keyring | None = None) -> dict[str, Any]:
-    """Collect the values of the files and flags. Raises click.UsageError."""
+    """Merge the chart values from `--values` files and `--set` flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
     for file in _split_files(options["files"]):
         values = overlay_values(values, load_values(file, keyring))
@@ -72,7 +72,7 @@ def collect_values(options: dict[str, Any], keyring: Keyring | None = None) -> d
 
 
 def _split_files(files: Sequence[str]) -> list[str]:
-    """Split names of files as Helm does, which also takes ``a.yaml,b.yaml``."""
+    """Split comma-separated file names such as ``a.yaml,b.yaml``, as Helm does."""
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
 
 

@@ -2,9 +2,9 @@
 
 build.py            ``hivemind image build``
 image.py            ``hivemind image …``
-local_engine.py     the Docker engine of the user's machine, over a blocking socket
-push.py             ``hivemind image push``: brings an image of the local Docker engine to the cluster
-registry.py         ``hivemind registry …``: logins to image registries, which are secrets
-registry_bridge.py  a registry on loopback that passes all requests on to a cluster elsewhere
+local_engine.py     a blocking client for the Docker engine on the user's machine
+push.py             ``hivemind image push``: pushes an image from the local Docker engine to the cluster
+registry.py         ``hivemind registry …``: registry credentials, which are stored as secrets
+registry_bridge.py  a loopback registry proxy that forwards all requests to a remote cluster
 scan.py             ``hivemind image scan``
 """

@@ -1,4 +1,4 @@
-"""``hivemind image build``."""
+"""The ``hivemind image build`` command, which builds an image from a Dockerfile on a node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Sequence[str]) -> dict[str, str | None]:
-    """Parse ``NAME=VALUE``; a NAME alone has its value in the environment."""
+    """Parse ``NAME=VALUE`` arguments. A bare NAME takes its value from the environment."""
     import os
 
     pairs = (value.partition("=") for value in values)
@@ -25,8 +25,10 @@ def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Se
 
 
 def _add_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the flags of `docker build` for what is always so here: all steps are printed, and the cluster holds the
-    image."""
+    """Accept and ignore the `docker build` flags whose behaviour is fixed here.
+
+    All steps are always printed, and the image is always stored in the cluster.
+    """
     for flag in ("--rm", "--force-rm", "--load", "--push"):
         command = click.option(flag, is_flag=True, hidden=True, expose_value=False)(command)
     return click.option("--progress", hidden=True, expose_value=False)(command)

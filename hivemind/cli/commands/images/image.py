@@ -1,4 +1,4 @@
-"""``hivemind image …``."""
+"""The ``hivemind image`` commands, which list, pull, untag and prune images."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _PULL_TIMEOUT_S = 3600.0
 _PROGRESS_INTERVAL_S = 0.5
 _MEBIBYTE = 1 << 20
 _ID_WIDTH = len("sha256:") + 12
-"""As much of an id as `docker images` shows."""
+"""The length of an abbreviated image ID, as `docker images` shows it."""
 _all_or_one = click.option("--node", help="Node (default: all).")
 
 
@@ -71,7 +71,7 @@ def ls(session: Session, node: str | None) -> Sequence[Row]:
 
 
 def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
-    """Return the images that the cluster holds and no node has on its engine yet, as rows without a node."""
+    """Return rows without a node for images that are in the cluster's registry but not on any node's engine."""
     present = {name for row in rows for name in row["names"]}
     return [
         {
@@ -118,7 +118,7 @@ def _choose_node(node: str | None) -> str | None:
 
 
 def _format_row(row: dict[str, Any]) -> dict[str, Any]:
-    """Return the row with one name and with sizes in MiB, for tables."""
+    """Format a row for a table, with the names joined into one column and the sizes in MiB."""
     names = row["names"] or row.get("digests") or [row["id"][:_ID_WIDTH]]
     sizes: dict[str, Any] = {name: f"{row[name] / _MEBIBYTE:.1f}MiB" for name in ("size", "freed") if name in row}
     return {**row, "image": ", ".join(names), **sizes}
@@ -158,9 +158,9 @@ def pull(session: Session, image: str, node: str | None) -> None:
 
 
 def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
-    """Return the bytes that have arrived, and all that will.
+    """Return the downloaded bytes and the total bytes of all pulls.
 
-    `pulls` lacks those that have ended, so `sizes` collects the sizes of all.
+    Finished pulls disappear from `pulls`, so `sizes` accumulates the size of every pull across calls.
     """
     current = {(each["node_id"], each["image"]): each["current"] for each in pulls}
     sizes |= {(each["node_id"], each["image"]): each["total"] for each in pulls}
@@ -168,9 +168,9 @@ def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], i
 
 
 async def _follow_if_possible(follow: Any, client: Client, shown: Any) -> None:
-    """Follow the progress of pulls.
+    """Show the progress of pulls on a best-effort basis.
 
-    The progress is for people only: where it cannot be read, the pull goes on without it.
+    If the progress cannot be read, the pull continues without it.
     """
     from hivemind.client import ClientError
 
@@ -201,7 +201,7 @@ def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -
 
 
 def _finish(session: Session, answer: dict[str, Any]) -> None:
-    """Print the answer. Exits with 1 if a node failed."""
+    """Print the API's response. Exits with 1 if any node failed."""
     if session.output == "table":
         click.echo(answer["message"])
         for problem in answer["problems"]:

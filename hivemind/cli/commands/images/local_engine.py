@@ -1,6 +1,6 @@
-"""The Docker engine of the user's machine, over a blocking socket.
+"""A minimal blocking client for the Docker engine on the user's machine.
 
-The daemon's client needs an event loop, and importing both takes longer than pushing a small layer.
+The daemon's client needs an event loop, and importing those two takes longer than pushing a small layer.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _LAYER_ENDS = ("Pushed", "Layer already exists")
 
 
 class LocalEngine:
-    """The engine at `url`; by default that of DOCKER_HOST, else the socket of Docker.
+    """A client for the Docker engine at `url`, which defaults to DOCKER_HOST and then to Docker's socket.
 
-    All methods raise EngineError, as does the constructor for a URL of another kind.
+    All methods raise EngineError. So does the constructor, for an unsupported URL.
     """
 
     def __init__(self, url: str | None = None) -> None:
@@ -48,10 +48,10 @@ class LocalEngine:
 
     @contextmanager
     def lend_name(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
-        """Give an image this name until the end of the block.
+        """Tag an image as `name` for the duration of the block.
 
-        Engines delete an image with its last name. One without any gets the name `lasting` for good, or keeps `name` if
-        that is taken.
+        Engines delete an image when its last tag is removed. So an untagged image is permanently tagged as `lasting`,
+        or keeps `name` if `lasting` is taken.
         """
         before = self._find(name)
         has_another = bool(self._inspect_image(image_id).get("RepoTags")) or self._assign_name(image_id, lasting)
@@ -65,13 +65,13 @@ class LocalEngine:
                 self._request_json("DELETE", f"/images/{_quote_name(name)}")
 
     def push(self, name: str, login: RegistryLogin, show: Callable[[str], object]) -> str:
-        """Push an image. `show` gets a line for each finished layer. Returns the digest, "" if the engine is Podman.
+        """Push an image and return its digest, or "" if the engine is Podman.
 
-        Raises ImagePullFailed.
+        `show` is called with a line for each finished layer. Raises ImagePullFailed.
         """
         auth = {"username": login.username, "password": login.password, "serveraddress": login.place}
         headers = {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(auth).encode()).decode()}
-        # Docker uses HTTP for registries on loopback by itself, and ignores this parameter of Podman.
+        # This parameter is for Podman. Docker ignores it, and uses HTTP for loopback registries automatically.
         path = f"/images/{_quote_name(name)}/push?tlsVerify=false"
         digest = ""
         try:
@@ -100,7 +100,7 @@ class LocalEngine:
             return ""
 
     def _assign_name(self, image_id: str, name: str) -> bool:
-        """Give an image a name. False if another image has it, or the engine refuses it."""
+        """Tag an image as `name`. Return False if another image has that tag, or the engine rejects it."""
         try:
             if self._find(name):
                 return False
@@ -122,7 +122,7 @@ class LocalEngine:
     def _request_lines(
         self, method: str, path: str, headers: Mapping[str, str], timeout_s: float | None = None
     ) -> Iterator[bytes]:
-        """Yield the lines of the answer, as they arrive. `timeout_s`: the longest pause."""
+        """Send a request, and yield the lines of the response as they arrive. `timeout_s` is the idle timeout."""
         try:
             connection = HttpConnection(self._address, _CONNECT_TIMEOUT_S, self._tls)
             try:

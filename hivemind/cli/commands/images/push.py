@@ -1,7 +1,8 @@
-"""``hivemind image push``: brings an image of the local Docker engine to the cluster.
+"""The ``hivemind image push`` command, which pushes an image from the local Docker engine to the cluster.
 
-The engine pushes by itself, so that only layers that the cluster lacks are sent. It needs no certificate for registries
-on loopback. A node has one; on other machines, this command serves one that passes all requests on to the cluster.
+The engine itself does the push, so only the layers that the cluster lacks are sent. It pushes to a loopback registry,
+for which it needs no certificate. Every node has such a registry. On other machines, this command runs a temporary one
+that forwards all requests to the cluster.
 """
 
 from __future__ import annotations
@@ -52,12 +53,12 @@ def push(session: Session, image: str, name: str | None) -> None:
     from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
 
     try:
-        # Podman does not say what it has pushed.
+        # Podman does not report the digest that it pushed.
         digest = (
             _push(session, session.credentials, image, name or image) or _find_held_digest(session, name or image) or ""
         )
     except ImageNotFound as error:
-        # `image build` stores images in the cluster itself.
+        # The image may already be in the cluster, because `image build` stores images there directly.
         held = _find_held_digest(session, image) if name is None else None
         if held is None:
             raise click.ClickException(str(error)) from None
@@ -70,7 +71,7 @@ def push(session: Session, image: str, name: str | None) -> None:
 
 
 def _find_held_digest(session: Session, image: str) -> str | None:
-    """Return the digest of an image that the cluster holds."""
+    """Return the digest of an image in the cluster's registry, or None if it is not there."""
     namespace = session.namespace or DEFAULT
     held = {
         (each["namespace"], each["name"]): each["digest"] for each in fetch_all_rows(session, "/images/held", "images")
@@ -79,7 +80,7 @@ def _find_held_digest(session: Session, image: str) -> str | None:
 
 
 def _push(session: Session, credentials: Credentials, image: str, name: str) -> str:
-    """Return the digest. Raises EngineError."""
+    """Push the local `image` to the cluster as `name`, and return its digest. Raises EngineError."""
     from hivemind.cli.commands.images.local_engine import LocalEngine
     from runtime.registry.paths import name_at
 
@@ -93,7 +94,7 @@ def _push(session: Session, credentials: Credentials, image: str, name: str) -> 
 
 @contextmanager
 def _open_registry(session: Session, credentials: Credentials) -> Iterator[RegistryLogin]:
-    """Open a registry on loopback that stores images in the cluster, and yield its login."""
+    """Find or start a loopback registry that stores images in the cluster, and yield its credentials."""
     from runtime.engine.registry_login import RegistryLogin
 
     link = session.link
@@ -110,13 +111,13 @@ def _open_registry(session: Session, credentials: Credentials) -> Iterator[Regis
 
 
 async def _find_server(client: AsyncRequests) -> str:
-    """Return the first server that answers."""
+    """Return the first server that responds."""
     await client.request("GET", "/health")
     return client.server
 
 
 def _find_local_registry(server: str, credentials: Credentials, ca: str | None) -> str:
-    """Return the address on loopback of the registry of the server's node, if that is this machine; otherwise ""."""
+    """Return the address of the server's loopback registry, or "" unless the server runs on this machine."""
     from hivemind.client.plain import is_plain
     from hivemind.client.trust import trusted
 
@@ -125,12 +126,12 @@ def _find_local_registry(server: str, credentials: Credentials, ca: str | None) 
     tls = trusted(ca) if server.startswith("https:") else None
     expected = _fetch_registry_address(server, {"Authorization": credentials.header}, tls)
     address = expected.partition(" ")[0]
-    # Without the credentials: the server may be reached by a tunnel, and another program may listen here.
+    # Probe without credentials: the server may be behind a tunnel, and another program may be listening on this port.
     return address if address and _fetch_registry_address(f"http://{address}", {}, None) == expected else ""
 
 
 def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
-    """Return what the registry of `server` says about its place on loopback; "" if there is none."""
+    """Return the loopback address header that the registry at `server` reports, or "" if there is none."""
     from hivemind.client.http_connection import HttpConnection
     from hivemind.client.http_messages import list_connection_errors
 

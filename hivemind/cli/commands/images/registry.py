@@ -1,4 +1,4 @@
-"""``hivemind registry …``: logins to image registries, which are secrets."""
+"""The ``hivemind registry`` commands, which manage image registry credentials, stored as secrets."""
 
 from __future__ import annotations
 
@@ -73,9 +73,9 @@ def _get_password(*, from_stdin: bool) -> str:
 
 
 async def _check(client: AsyncRequests, place: str, username: str, password: str) -> None:
-    """Check a login at its registry.
+    """Verify credentials at their registry.
 
-    Raises ApiError if the registry refuses the login. If it cannot be checked, a warning says so.
+    Raises ApiError if the registry rejects them. Prints a warning if they cannot be checked.
     """
     from hivemind.client import ApiError
 
@@ -88,7 +88,7 @@ async def _check(client: AsyncRequests, place: str, username: str, password: str
 
 
 async def _find_login(client: AsyncRequests, session: Session, place: str) -> str | None:
-    """Return the secret with the login for `place` in the session's namespace."""
+    """Return the name of the secret with the credentials for `place` in the session's namespace, or None."""
     namespace = session.namespace or "default"
     data = await client.get(_PATH, type="registry", host=place, namespace=namespace)
     return next((str(row["name"]) for row in data["secrets"]), None)

@@ -1,4 +1,4 @@
-"""A registry on loopback that passes all requests on to a cluster elsewhere."""
+"""A temporary loopback registry that forwards all requests to a remote cluster, for `image push`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from hivemind.client import Credentials
 
 _PORT = 4486
-"""Usually the same, because the engine remembers by host which layers a registry has."""
+"""The preferred port. It is fixed because the engine remembers, by host and port, which layers a registry has."""
 _PIECE_BYTES = 512 * 1024
 _PASSED_ON = frozenset({"content-type", "content-range", "accept", "range"})
 _RETURNED = frozenset({"content-type", "location", "range", "docker-content-digest", "docker-upload-uuid"})
@@ -27,7 +27,10 @@ _RETURNED = frozenset({"content-type", "location", "range", "docker-content-dige
 
 @contextmanager
 def open_bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
-    """Run the registry in a thread until the end of the block, and yield its address. `ca` is as for `Client`."""
+    """Run the registry proxy in a thread for the duration of the block, and yield its address.
+
+    `ca` is as for `Client`.
+    """
     with start_blocking_portal("trio") as portal:
         running, address = portal.start_task(_serve, server, credentials, ca)
         try:
@@ -52,8 +55,10 @@ async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_
 
 
 async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
-    """Join small pieces: the engine sends 32 KiB at a time, and each piece costs both sides the same CPU whatever
-    its size."""
+    """Join small chunks into larger ones.
+
+    The engine sends 32 KiB at a time, and each chunk costs both sides the same CPU time regardless of its size.
+    """
     buffer = bytearray()
     async for piece in body:
         buffer += piece
@@ -65,7 +70,7 @@ async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
 
 
 async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryAnswer:
-    """Return the cluster's answer to a request of the engine."""
+    """Forward a request from the engine to the cluster, and return the response."""
     headers = {name: value for name, value in request.headers.items() if name in _PASSED_ON}
     content = _coalesce(request.body) if request.method in ("POST", "PUT", "PATCH") else None
     try:

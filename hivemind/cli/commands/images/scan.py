@@ -1,4 +1,4 @@
-"""``hivemind image scan``."""
+"""The ``hivemind image scan`` command, which scans an image for vulnerabilities."""
 
 from __future__ import annotations
 

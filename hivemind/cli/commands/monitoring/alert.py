@@ -1,4 +1,4 @@
-"""``hivemind alert …``."""
+"""The ``hivemind alert`` commands, which list, acknowledge and silence alerts, and test receivers."""
 
 from __future__ import annotations
 

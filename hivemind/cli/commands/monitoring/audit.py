@@ -1,4 +1,4 @@
-"""``hivemind audit``: the audit log."""
+"""The ``hivemind audit`` command, which shows the audit log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind events``: past and live events of the cluster."""
+"""The ``hivemind events`` command, which shows past cluster events and streams new ones."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _EVENT_ID = re.compile(r"\w+\.\d+\.\d+")
 
 
 def _check_sort_order(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
-    """Accept kubectl's flag for the order that events have here anyway."""
+    """Accept kubectl's --sort-by flag if it asks for time order, in which events are always listed."""
     if value is not None and not value.lower().rstrip("}").endswith(("timestamp", "time")):
         raise click.BadParameter(f"expected .metadata.creationTimestamp, as events are sorted by time; got {value!r}")
 
@@ -45,7 +45,7 @@ def events(
     since = since if is_id else None
 
     async def past(client: AsyncRequests) -> str | None:
-        """Return the id of the newest event."""
+        """Print the past events, and return the ID of the newest one."""
         filters = {"types": types, "resources": resources, "since": since}
         rows = (await client.get("/events", limit=1000, **filters))["events"]
         times = [row["data"].get("timestamp") or "" for row in rows]
@@ -79,7 +79,7 @@ def events(
 
 
 def _parse_time(text: str | None) -> str | None:
-    """Return a time of events, as RFC 3339 in UTC, from the forms that `logs` accepts. Raises click.UsageError."""
+    """Convert a time in any form that `logs` accepts to RFC 3339 in UTC. Raises click.UsageError."""
     if text is None:
         return None
     from api.http.times import parse_time
@@ -114,5 +114,5 @@ def _print(output: str, event: dict[str, Any]) -> None:
         for key, value in data.items()
         if key not in ("timestamp", "container_id") and value not in (None, "")
     )
-    # Messages may have several lines, and what a program has printed.
+    # Collapse whitespace and escape control characters, because messages may span lines and contain a program's output.
     click.echo(f"{data.get('timestamp', '-')}  {event['type']:<26} {escape_controls(' '.join(about.split()))}")

@@ -1,4 +1,4 @@
-"""``hivemind observability …``: exports to other systems."""
+"""The ``hivemind observability`` commands, which export metrics, traces and logs to other systems."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind logs``, ``inspect`` and ``stats``, which are about resources of several kinds."""
+"""The ``hivemind logs``, ``inspect`` and ``stats`` commands, which accept several resource types by name."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _KINDS = {
     "volume": "/volumes",
     "stack": "/stacks",
 }
-"""What `inspect` looks for, in this order."""
+"""The resource types that `inspect` searches, in order, with their API paths."""
 _USAGE = {
     "CONTAINER": "id",
     "CPU %": "metrics.cpu_usage",
@@ -83,7 +83,7 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
     try:
         kind, found = await _find(client, name, ("app", "job", "container"))
     except ApiError as error:
-        # Nodes keep the logs of removed containers, and of those of deleted apps.
+        # Nodes keep the logs of removed containers, including those of deleted apps.
         is_id = _CONTAINER_ID.fullmatch(name) is not None
         if error.status != 404 or not (is_id or previous):
             raise
@@ -96,7 +96,7 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
 
 
 async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSource]:
-    """Return the log, and those of the init containers and sidecars beside it."""
+    """Return `source` together with the log sources of its init containers and sidecars."""
     kind, name = source.owner[:2]
     if kind == "jobs":
         found = (await client.get(f"/jobs/{path_part(name)}"))["spec"]
@@ -136,7 +136,7 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
 
 
 async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
-    """Return the kind and the details of the first resource with this name. Raises ApiError."""
+    """Return the type and details of the first resource with this name among `kinds`. Raises ApiError."""
     from hivemind.client import ApiError
 
     for kind in kinds:
@@ -180,7 +180,10 @@ async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[R
 
 
 async def _fetch_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
-    """Return the newest metrics in the nodes' history by container, for those that were not measured in time."""
+    """Return each container's latest metrics from the nodes' history.
+
+    This is the fallback for containers whose live metrics did not arrive in time.
+    """
     from hivemind.client import ApiError
 
     since = f"{time.time() - _NEWEST_S:.0f}"
@@ -203,14 +206,14 @@ async def _fetch_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
 
 
 def _names(container: dict[str, Any]) -> set[str]:
-    """Return the container's id, its short names and that of its app or job."""
+    """Return the names that select a container: its ID, its short names, and the name of its app or job."""
     numbered = container["id"].rpartition(".")[0]
     name, _, slot = numbered.rpartition(".")
     return {container["id"], numbered, f"{name}-{slot}", name}
 
 
 def _format_row(container: dict[str, Any]) -> dict[str, Any]:
-    """Return the row with units and a short percentage, for tables."""
+    """Format a row for a table, with units on the sizes and a rounded CPU percentage."""
     metrics = container["metrics"]
     sizes = {
         column: None if (value := metrics[field]) is None else format_size(value) for column, field in _SIZES.items()

@@ -1,4 +1,4 @@
-"""``hivemind status``, ``wait`` and ``version``."""
+"""The ``hivemind status``, ``wait`` and ``version`` commands."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def status(session: Session) -> None:
     if any(row.get("unchecked") and row["status"] != "unknown" for row in rows):
         rows, columns = [{"unchecked": None, **row} for row in rows], {**columns, "NO CHECK": "unchecked"}
     show("table", rows, columns)
-    # Nodes of older versions do not report them.
+    # Older versions do not report failing components.
     if failing := health.get("failing_parts"):
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
     if health["leader"] is None:
@@ -75,7 +75,7 @@ def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
     try:
         return list(fetch_all_rows(session, "/alerts", "alerts"))
     except ApiError as error:
-        # The health is public, and the alerts are not. A node without a leader may be unable to check the login.
+        # Unlike the health, alerts require authentication, which a node without a leader may be unable to do.
         if error.status not in (401, 403, 503):
             raise
         return []
@@ -99,7 +99,7 @@ def _print_alerts(alerts: list[dict[str, Any]]) -> None:
 
 
 def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
-    """Parse a condition of kubectl."""
+    """Parse the condition of kubectl's `wait --for` flag."""
     condition = (value or "ready").lower().removeprefix("condition=").removesuffix("=true")
     if condition not in ("ready", "available", "complete"):
         raise click.BadParameter(f"expected condition=Ready or Complete, got {value!r}: only these are waited for")
@@ -134,12 +134,12 @@ def wait(
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
             click.echo(f"{name} is ready")
     else:
-        # Scripts wait for the very node that they have restarted.
+        # Disable failover, because scripts wait for the specific node that they have restarted.
         _wait_for_nodes(replace(session, fails_over=False), nodes, 30.0 if timeout is None else timeout)
 
 
 def _resolve_app(session: Session, name: str) -> str:
-    """Return the app of a container such as ``web-1``; other names are returned as they are."""
+    """Resolve a container name such as ``web-1`` to its app. Other names are returned unchanged."""
     if _CONTAINER.fullmatch(name) is None:
         return name
 

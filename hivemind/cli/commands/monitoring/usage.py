@@ -1,4 +1,4 @@
-"""``hivemind usage``: CPU, memory and network in the last hours."""
+"""The ``hivemind usage`` command, which shows CPU, memory and network usage over the last hours."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def _format_row(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def _format_rate(values: list[float | None]) -> str | None:
-    """Return the latest value."""
+    """Format the latest known value, or return None if there is none."""
     known = _drop_missing(values)
     return f"{known[-1]:.1f}" if known else None
 
@@ -86,12 +86,12 @@ def _drop_missing(values: list[float | None]) -> list[float]:
 
 
 def _format_peak(values: list[float]) -> str | None:
-    """Return the largest value with a unit."""
+    """Format the largest value as a size with a unit, or return None if there are no values."""
     return format_size(max(values)) if values else None
 
 
 def draw_graph(values: list[float | None]) -> str:
-    """Return a bar for each value, relative to the highest; a dot where there is none."""
+    """Return a sparkline of `values`, scaled to the highest. Missing values are shown as dots."""
     highest = max(_drop_missing(values), default=0.0)
     if highest <= 0:
         return "".join("·" if value is None else _BARS[0] for value in values)

@@ -1,4 +1,4 @@
-"""``hivemind address …``: floating addresses."""
+"""The ``hivemind address`` commands, which manage floating IP addresses."""
 
 from __future__ import annotations
 
@@ -90,7 +90,10 @@ def create(
 
 
 def _wait_for_holder(session: Session, address: str, timeout_s: float) -> Row:
-    """Return the address once exactly one node holds it. Raises ClickException after `timeout_s`."""
+    """Wait until exactly one node holds the address, and return its details.
+
+    Raises ClickException after `timeout_s`.
+    """
     seen: Row = {"status": "unknown", "message": "the server did not respond in time"}
 
     async def look(client: Client) -> bool:

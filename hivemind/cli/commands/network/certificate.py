@@ -1,4 +1,4 @@
-"""``hivemind certificate …``."""
+"""The ``hivemind certificate`` commands, which upload, inspect, renew and delete TLS certificates."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
 
 
 def _read_contents(certificate: Path, key: Path | None) -> dict[str, Any]:
-    # The library takes a tenth of a second to import.
+    # Imported lazily, because cryptography takes a tenth of a second to import.
     from hivemind.cli.commands.network.certificate_files import read_pem
 
     files = {"certificate": certificate} if key is None else {"certificate": certificate, "key": key}

@@ -1,6 +1,7 @@
-"""Reads certificates and keys in the formats of other systems: DER, PKCS #12 (``.pfx``), and keys with a passphrase.
+"""Converts certificate and key files to unencrypted PEM before they are uploaded.
 
-They are converted to PEM here, so that a passphrase never leaves this machine.
+It reads DER, PKCS #12 (``.pfx``), and keys with a passphrase. The conversion is done locally, so that a passphrase
+never leaves this machine.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _OPEN = serialization.NoEncryption()
 
 
 def read_pem(file: Path) -> str:
-    """Return the certificates and keys in `file` as PEM, without a passphrase, for which it asks.
+    """Return the certificates and keys in `file` as unencrypted PEM, prompting for a passphrase if needed.
 
     Raises:
         click.UsageError: the file has none of the known formats, or the passphrase is wrong.
@@ -44,7 +45,7 @@ def read_pem(file: Path) -> str:
 
 
 def describe_certificate(chain: str) -> dict[str, str]:
-    """Return what people look for in the first certificate of `chain`, which is in PEM."""
+    """Return the subject, start date and fingerprint of the first certificate in the PEM `chain`."""
     first = x509.load_pem_x509_certificate(chain.encode())
     return {
         "subject": first.subject.rfc4514_string(),
@@ -62,7 +63,7 @@ def _decrypt(block: str, file: Path) -> str:
 
 
 def _convert_der(data: bytes) -> str:
-    """Convert DER to PEM; "" if it is neither a certificate nor a key."""
+    """Convert a DER certificate or key to PEM. Return "" if the data is neither."""
     try:
         return x509.load_der_x509_certificate(data).public_bytes(_PEM).decode()
     except ValueError:

@@ -1,4 +1,4 @@
-"""``hivemind domain …``."""
+"""The ``hivemind domain`` commands, which add and remove app domains, and manage their maintenance pages."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def add(
 
     Example: hivemind domain add www.example.com=80 web -n shop --save
     """
-    # Imported here, because the flags of `app update` take long.
+    # Imported lazily, because the flags of `app update` are slow to import.
     from hivemind.cli.commands.apps.update import roll_out
     from hivemind.cli.specs.route_forms import add_domains
 
@@ -105,7 +105,10 @@ def add(
 
 
 def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
-    """Return the saved routes whose service is gone, so that a move keeps their options. The port may differ."""
+    """Return the stack's saved routes whose service no longer exists.
+
+    A domain that moves to another service thus keeps its options. The port is dropped, because it may differ there.
+    """
     from hivemind.cli.commands.stacks.settings import fetch_settings
 
     routes = (row["route"] for row in fetch_settings(session, stack)["routes"] if row["unused"])
@@ -149,7 +152,7 @@ async def _fetch_spec(name: str, client: Client) -> dict[str, Any]:
 
 
 def _find_owners(session: Session, route: str, app: str | None) -> list[tuple[str | None, str]]:
-    """Return the stack and the service that have a route; for an app outside of a stack, None and its name."""
+    """Return (stack, service) for each service that has the route, or (None, app) for an app outside a stack."""
     from consensus.model.http_route import ascii_domain, matches_route
     from hivemind.cli.commands.stacks.settings import fetch_settings
 
@@ -169,7 +172,7 @@ def _find_owners(session: Session, route: str, app: str | None) -> list[tuple[st
     except ApiError as error:
         if error.status != 404 or session.namespace is None:
             raise
-        # The setting outlives its service.
+        # A saved route remains in the stack's settings after its service is gone.
         rows = fetch_settings(session, session.namespace)["routes"]
         unused = (row for row in rows if row["unused"] and app in (None, row["service"]))
         services = {

@@ -1,6 +1,7 @@
-"""Requests the home page of a new domain from its service, because an open port does not mean that the site works.
+"""Smoke-tests a new domain by requesting its home page, since an open port does not prove that it works.
 
-The request goes through the API, as with ``port-forward``, so it needs neither a DNS record nor a certificate.
+The request is tunnelled through the API to the service, as with ``port-forward``, so it needs neither a DNS record nor
+a certificate.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _STATUS_BYTES = len("HTTP/1.1 200")
 
 
 def report_home_page(session: Session, stack: str, service: str, route: Mapping[str, Any]) -> None:
-    """Print the status of ``/`` for a route that the service has got, as a warning if it is an error."""
+    """Print the HTTP status of ``/`` for a route that was just added to the service. Errors are printed as warnings."""
     if route.get("redirect") or route.get("path", "/") != "/" or route["domain"].startswith("*"):
         return
     own, place = session.in_namespace(stack), f"/ of {route['domain']}"
@@ -36,7 +37,7 @@ def report_home_page(session: Session, stack: str, service: str, route: Mapping[
     except (ClientError, BaseExceptionGroup) as error:
         if not isinstance(problem := first_error(error), ClientError):
             raise
-        # The domain is saved, and the user may lack the permission to connect.
+        # This is not a failure: the domain is already saved, and the user may lack permission to connect.
         print_remark(f"note: {place} was not requested: {problem}")
         return
     if status is None:
@@ -49,14 +50,17 @@ def report_home_page(session: Session, stack: str, service: str, route: Mapping[
 
 
 def _find_port(wanted: int | str | None, ports: list[Mapping[str, Any]]) -> int | None:
-    """Return the number of a route's port, which may be a name, or omitted for the only one."""
+    """Resolve a route's port to a number. It may be given as a name, or omitted if the app has only one port."""
     if isinstance(wanted, int):
         return wanted
     return next((each["container_port"] for each in ports if wanted in (None, each.get("name"))), None)
 
 
 async def _request_status(session: Session, service: str, port: int, route: Mapping[str, Any]) -> int | None:
-    """Return None without a valid response in time. Raises ClientError, also in a group."""
+    """Request ``/`` and return the HTTP status, or None if no valid response arrives in time.
+
+    Raises ClientError, possibly inside an exception group.
+    """
     scheme, link, head = "http" if route.get("tls") == "off" else "https", session.link, b""
     lines = ("GET / HTTP/1.1", f"Host: {ascii_domain(route['domain'])}", f"X-Forwarded-Proto: {scheme}")
     with trio.move_on_after(_TIMEOUT_S):

@@ -1,4 +1,4 @@
-"""``hivemind overlay …``: the network that connects the containers of all nodes."""
+"""The ``hivemind overlay`` commands, which manage the network that connects the containers of all nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind service …``."""
+"""The ``hivemind service`` commands, which manage services and their load balancing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hivemind apply`` and ``hivemind delete``: Kubernetes manifests."""
+"""The ``hivemind apply`` and ``hivemind delete`` commands, which apply and delete Kubernetes manifests."""
 
 from __future__ import annotations
 

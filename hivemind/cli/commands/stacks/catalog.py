@@ -1,4 +1,4 @@
-"""``hivemind catalog …``."""
+"""The ``hivemind catalog`` commands, which install and upgrade stacks from app templates."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from hivemind.terminal.table import escape_controls
 from hivemind.watching.changes import show_changes
 
 _FETCH_S = 660.0
-"""Any request may have to fetch a repository first, for which nodes give git ten minutes."""
+"""The request timeout. Any request may first have to fetch a repository, for which nodes allow git ten minutes."""
 _TEMPLATES = {"TEMPLATE": "id", "CATEGORY": "category", "DESCRIPTION": "description"}
 _INSTALLED = {
     "STACK": "name",
@@ -48,7 +48,10 @@ def _send(session: Session, method: str, path: str, body: Row | None = None, **p
 
 
 def _plan(send: Send, body: Row, mode: DeployMode) -> Row:
-    """Return the dry run. An atomic one is not refused because of the rollouts of an earlier deploy."""
+    """Return the result of a dry run.
+
+    It uses the real deploy's mode, because an atomic deploy is not blocked by the rollouts of an earlier deploy.
+    """
     return submit("", lambda fields: send(body | fields | {"dry_run": True}), mode, has_stages=False).response
 
 
@@ -61,7 +64,7 @@ def _deploy(session: Session, stack: str, send: Send, body: Row, mode: DeployMod
 
 
 def _print(text: str) -> None:
-    """Print lines that may come from a template."""
+    """Print text with its control characters escaped, because it may come from an untrusted template."""
     click.echo("\n".join(map(escape_controls, text.rstrip("\n").split("\n"))))
 
 
@@ -250,12 +253,13 @@ def install(
     An update keeps the passwords, running images, earlier flags and your edits to the files. A path starting with . or
     / is a local template: a Coolify file or a Dokploy directory.
     """
-    # A bare name stays that of the catalogue beside a folder of the same name, such as an export of its stack.
+    # A bare name refers to the catalog's template even if a local folder has the same name, such as an export of its
+    # stack.
     is_local = template.startswith((".", "/")) or template.endswith((".yaml", ".yml"))
     is_local = is_local or Path(template, "template.toml").is_file()
     body: Row = {"template_files": _read_folder(Path(template))} if is_local else {"template": template}
     body |= {"name": name, "domain": domain, "values": values, "protect": protect}
-    # Nodes of earlier versions refuse these fields.
+    # Send these fields only if set, because older nodes reject them.
     body |= {} if durable_responses is None else {"durable_responses": durable_responses}
     body |= {"ports": ports} if ports else {}
     body["backups"] = _read_backups(backup_to, target_options)
@@ -274,7 +278,10 @@ def install(
 
 
 def _ask_for(missing: Sequence[Row], body: Row, *, yes: bool) -> None:
-    """Put the answers for the `missing` variables into `body`. Raises click.UsageError if nobody can be asked."""
+    """Prompt for the `missing` variables, and add their values to `body`.
+
+    Raises click.UsageError if prompting is not possible.
+    """
     names = [escape_controls(each["name"]) for each in missing]
     if not may_ask(yes=yes):
         flags = ("--domain DOMAIN" if name == "domain" else f"--set {name}=VALUE" for name in names)

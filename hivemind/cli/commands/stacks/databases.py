@@ -1,4 +1,7 @@
-"""``hivemind database add``, ``password`` and ``rm``, and the login of an added database."""
+"""The ``hivemind database add``, ``password`` and ``rm`` commands, for databases added to a stack.
+
+Also fetches and prints the connection details of such a database.
+"""
 
 from __future__ import annotations
 
@@ -91,12 +94,15 @@ def rm(session: Session, name: str, stack: str | None, **options: Any) -> None:
 
 
 def fetch_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any] | None:
-    """Return how to connect to an added database; None for other databases, unless the URL is wanted."""
+    """Return the connection details of a database that was created with `database add`.
+
+    For other databases, return None, or raise ApiError if `show_url` is set.
+    """
     path = f"/databases/{path_part(name)}"
     try:
         login = dict(session.ask(lambda client: client.get(f"{path}/login")))
     except ApiError as error:
-        # Older nodes lack the route, and the other details of a database need another permission.
+        # Older nodes lack this route, and it needs a different permission than the database's other details.
         if error.status in (403, 404) and not show_url:
             return None
         raise
@@ -104,7 +110,7 @@ def fetch_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any
 
 
 def show_login(session: Session, row: dict[str, Any]) -> None:
-    """Print the details of a database. People get its commands on lines of their own, to copy them."""
+    """Print the details of a database. In table output, its commands get their own lines, for easy copying."""
     commands = row.pop("commands", ()) if session.output == "table" else ()
     show(session.output, row)
     for each in commands:

@@ -1,4 +1,4 @@
-"""``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``: the deploys of a stack."""
+"""The ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback`` commands, for a stack's deploys."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ _ALL_COLUMNS = {
     "MESSAGE": "message",
 }
 _RUN_STATUSES = {"succeeded": "success", "rolled_back": "failed", "failed": "failed", "superseded": "canceled"}
-"""The final status of a deploy → that of a run."""
+"""Maps the final status of a deploy to the equivalent status of a pipeline run."""
 
 add_atomic_option = click.option(
     "--atomic",
@@ -84,7 +84,7 @@ def make_timeout_option(default_s: float = 300.0) -> Callable[[Callable[..., Any
 
 @contextmanager
 def explain_lost_response(session: Session, stack: str) -> Iterator[None]:
-    """Say that a deploy may have been accepted if the block, which submits it, is interrupted or disconnected."""
+    """Wrap a deploy submission. If it is interrupted or disconnected, say that the deploy may still be running."""
     try:
         yield
     except (KeyboardInterrupt, ServerUnreachable) as error:
@@ -108,7 +108,7 @@ def conclude(session: Session, submission: Submission, mode: DeployMode) -> Resp
             command = f"hivemind stack wait {submission.stack} --deploy {submission.number}"
             print_remark(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
         return submission.merge_deferred() if session.output == "table" else submission.response
-    # Slow to import, and most commands for stacks do not wait.
+    # Imported lazily: these are slow to import, and most stack commands do not wait.
     from hivemind.watching.replication import list_changed_volumes, wait_for_replication
     from hivemind.watching.stack_progress import exit_on_failure, wait_for_submission
 
@@ -135,7 +135,10 @@ def show_result(session: Session, response: Response, mode: DeployMode) -> None:
 
 
 def describe_deploy(stack: Mapping[str, Any]) -> str | None:
-    """Return a line about an unfinished or failed deploy, for the row of a server before 0.7.0, without `summary`."""
+    """Describe a stack's unfinished or failed last deploy in one line, or return None.
+
+    Used for servers before 0.7.0, whose stacks have no `summary`.
+    """
     deploy = stack.get("last_deploy")
     if deploy is None or deploy["status"] == "succeeded":
         return None
@@ -163,7 +166,7 @@ def _refuse_without_deploys(name: str) -> click.ClickException:
 
 
 def _show_deploy(session: Session, name: str, number: int) -> None:
-    """Print a deploy for programs. People have read its result."""
+    """Print a deploy in JSON or YAML output. In table output, its result has already been printed."""
     if session.output != "table":
         show(session.output, session.ask(lambda client: client.get(make_deploys_path(name, number))))
 
@@ -219,7 +222,7 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
 
 
 def _summarise_changes(changes: Sequence[Row]) -> str:
-    """Return a text such as ``update web (image, env), delete cron``."""
+    """Summarize a deploy's changes, as in ``update web (image, env), delete cron``."""
 
     def describe(change: Row) -> str:
         name = change["name"] if change["kind"] in ("app", "job") else f"{change['kind']} {change['name']}"
@@ -247,7 +250,11 @@ def _make_readable(row: Row) -> Row:
 
 
 def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Row]) -> list[Row]:
-    """Return the runs of a git stack with the numbers and changes of their deploys, and the deploys `others`."""
+    """Return the history rows of a git stack.
+
+    These are its pipeline runs, each with the number and changes of its deploy, merged with the deploys in `others`,
+    which have no run.
+    """
     by_run = {each["source"]["run_id"]: each for each in reversed(deploys)}
     rows = [
         {
@@ -272,7 +279,7 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Ro
         current = next((row for row in rows if row["deploy"] in restored), None)
     installed = next((each for each in good if each["current"] and each["source"]["commit"]), None)
     if installed is not None and (current is None or current["deploy"] != installed["number"]):
-        # An exact rollback or a change of settings has no run.
+        # An exact rollback or a settings change has no run, so mark the run with the same commit as current.
         commit = installed["source"]["commit"]
         same = [row for row in rows if row["commit_hash"] == commit]
         current = next((row for row in same if row["status"] == "success"), same[0] if same else None)
@@ -375,7 +382,7 @@ def rollback(
     if number is not None and stack.get("source") is not None and not exact:
         commit = session.ask(lambda client: client.get(make_deploys_path(name, number)))["source"]["commit"]
     if commit is not None or (number is None and stack.get("source") is not None):
-        # Servers without `summary` do not know the field for the number.
+        # Older servers, which return no `summary`, do not accept the deploy number.
         git.roll_back_to_commit(session, name, commit, number if stack.get("summary") else None, detach=detach)
         return
     path, body = f"/stacks/{path_part(name)}/revert", None

@@ -1,4 +1,4 @@
-"""``hivemind stack dockerfile``."""
+"""The ``hivemind stack dockerfile`` command, which prints or saves a project's generated Dockerfile."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
     ignore = Path(".dockerignore")
     try:
         own = decode_file(ignore.read_bytes()).splitlines() if ignore.exists() else []
-        # First, so that the Dockerfile never exists without it.
+        # Write .dockerignore first, so that the Dockerfile never exists without it.
         ignore.write_bytes("\n".join([*own, IGNORED]).encode())
         Path("Dockerfile").write_bytes(generated.recipe.dockerfile.encode())
     except ValueError as error:

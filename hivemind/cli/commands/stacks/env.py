@@ -1,4 +1,4 @@
-"""``hivemind env …``."""
+"""The ``hivemind env`` commands, which list, set, unset and import a stack's variables."""
 
 from __future__ import annotations
 
@@ -77,7 +77,10 @@ def _change(
     service: str | None,
     **options: Any,
 ) -> None:
-    """`build`: by name, whether a variable is a build secret."""
+    """Apply changes to the variables of a stack or one of its services, and deploy them.
+
+    `build` maps variable names to whether they are build secrets.
+    """
     changes = {"variables": variables}
     body: dict[str, Any] = changes if service is None else {"services": {service.lower(): changes}}
     body |= {"build": {"secrets": build}} if build else {}
@@ -147,7 +150,7 @@ def set_variables(
     hivemind env set -n shop --build --secret NPM_TOKEN
     hivemind env set -n shop --build DATABASE_URL
     """
-    # Older nodes refuse these fields.
+    # Send these fields only if set, because older nodes reject them.
     flags = {"expand": True} if expand else {}
     flags |= {} if override_database is None else {"override_database": override_database}
     if build is not None and options["service"] is not None:
@@ -159,7 +162,7 @@ def set_variables(
         if not has_value and build is not None and secret is None and not flags and "=" not in "".join(assignments):
             continue
         if not has_value and not (secret and len(assignments) == 1):
-            # The word may be the second half of a password.
+            # Do not quote the argument in the error, because it may be the second half of a password.
             raise click.UsageError(f"argument {number}: expected NAME=VALUE; quote a value that contains spaces")
         values[name] = value if has_value else _read_secret_value()
     _change(
@@ -227,6 +230,6 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
             warn(f"{file}: {name} is secret, so the database variables in it are empty; set it with `env set --expand`")
             changes[name] = {"value": rest, "secret": True}
         else:
-            # Specs never show the password itself.
+            # This need not be secret, because specs never show the database's password itself.
             changes[name] = {"value": values[name], "secret": False if secret else secret, "expand": True}
     _change(session, changes, **options)

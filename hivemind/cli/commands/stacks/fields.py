@@ -1,4 +1,4 @@
-"""``hivemind set`` and ``unset``: the settings of a stack's service."""
+"""The ``hivemind set`` and ``unset`` commands, which change the saved settings of a stack's service."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _add_detach_option = click.option("--detach", "-d", is_flag=True, help="Do not w
 
 
 def _locate(session: Session, stack: str | None, service: str) -> tuple[str, str]:
-    """Return the stack and the service, which may be given as ``shop/web``."""
+    """Return the stack name and the service name. `service` may include the stack, as in ``shop/web``."""
     own, slash, name = service.rpartition("/")
     if slash and stack not in (None, own):
         raise click.UsageError(f"--stack is {stack!r}, but {service!r} names another stack")
@@ -100,13 +100,13 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
 def _send(
     session: Session, stack: str, service: str, change: Mapping[str, Any], build: Mapping[str, Any], **options: Any
 ) -> None:
-    # Older nodes refuse `build`.
+    # Send `build` only if set, because older nodes reject it.
     body = {"services": {service: change} if change else {}} | ({"build": build} if build else {})
     change_settings(session, stack, body, **options)
 
 
 def _require_service(session: Session, stack: str, settings: Mapping[str, Any], name: str) -> None:
-    """Refuse a misspelt name. Before the first deploy, any name may be right."""
+    """Raise click.UsageError if the stack has no such service. Before the first deploy, any name is accepted."""
     detail = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}"))
     names = sorted(each["name"].rpartition("/")[2] for each in (*detail["services"], *detail.get("jobs", ())))
     is_saved = any(each["name"] == name for each in settings["services"])
@@ -115,7 +115,7 @@ def _require_service(session: Session, stack: str, settings: Mapping[str, Any], 
 
 
 def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
-    """Return the spec of a running app; an empty one for a job or a new service."""
+    """Return the spec of a deployed app, or an empty spec for a job or a new service."""
     try:
         return dict(session.run(lambda client: client.app_spec(name)))
     except ApiError as error:
@@ -125,7 +125,7 @@ def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
 
 
 def _list_settings(session: Session, settings: Mapping[str, Any], service: str) -> Iterator[dict[str, Any]]:
-    """Yield a service's saved fields, under the names that `unset` takes."""
+    """Yield a row for each saved setting of a service, under the field name that `unset` accepts."""
     build = settings.get("build", {}) if service == BUILT_SERVICE else {}
     empty: dict[str, Any] = {"resources": {}, "replicas": None}
     own = next((each for each in settings["services"] if each["name"] == service), empty)
@@ -206,7 +206,7 @@ def _trim_path(key: str) -> str:
 
 
 def _confirm_unmount(session: Session, stack: str, changes: Mapping[str, Any]) -> None:
-    """Show what the service would lose, and ask. Raises click.Abort."""
+    """Show the warnings from a dry run of unmounting a volume, and ask for confirmation. Raises click.Abort."""
     plan = session.ask(
         lambda client: client.patch(f"/stacks/{path_part(stack)}/settings", {**changes, "dry_run": True})
     )

@@ -1,4 +1,4 @@
-"""``hivemind stack …`` for stacks that follow a git repository."""
+"""The flags and ``hivemind stack`` commands for stacks that are deployed from a git repository."""
 
 from __future__ import annotations
 
@@ -100,16 +100,19 @@ _OF_LOCAL_FILES = (
     "keep",
     "timeout",
 )
-"""The parameters of `stack deploy` that have no meaning for a repository."""
+"""The parameters of `stack deploy` that apply only to local files, not to a repository."""
 
 
 def is_from_repository(options: Mapping[str, Any]) -> bool:
-    """Return whether one of the options of `add_source_options` is given."""
+    """Return whether any of the options of `add_source_options` was given."""
     return any(options[name] not in (None, False, ()) for name in _OPTIONS)
 
 
 def is_folder_build(session: Session, name: str | None, options: Mapping[str, Any]) -> bool:
-    """Return whether `--type dockerfile` means the working directory, because the stack follows no repository."""
+    """Return whether `--type dockerfile` refers to the working directory rather than to a git repository.
+
+    That is the case if no other git option was given, and the stack is not deployed from git.
+    """
     if options["kind"] != "dockerfile" or is_from_repository({**options, "kind": None}):
         return False
     return not (name and replace(session, namespace=name).ask(lambda client: _fetch_settings(client, name)))
@@ -124,7 +127,7 @@ def deploy_from_repository(
     *,
     detach: bool,
 ) -> None:
-    """Let the stack follow a repository, and wait for its deploy. The flags overlay the settings that it has."""
+    """Connect the stack to a git repository, and wait for its deploy. Flags override its current git settings."""
     _refuse_local_options()
     if not name:
         raise click.UsageError("NAME is required for a stack from a repository")
@@ -139,7 +142,7 @@ def deploy_from_repository(
         if source["has_webhook"]:
             warn("the earlier webhook no longer works: enter the new URL and secret in the repository's settings")
         if session.output == "table":
-            # Before the run, because the secret is shown only once.
+            # Print the webhook before following the run, because its secret is shown only once.
             show("table", {"webhook": answer.pop("webhook")})
     elif not (source["has_webhook"] or source["poll_interval"]):
         print_remark(
@@ -160,7 +163,7 @@ def _refuse_local_options() -> None:
 
 
 async def _fetch_settings(client: AsyncRequests, name: str) -> dict[str, Any]:
-    """Return the settings of the stack's pipeline; empty if the stack follows no repository."""
+    """Return the settings of the stack's pipeline, or an empty dict if the stack is not deployed from git."""
     try:
         settings = dict(await client.get(f"/cicd/pipelines/{path_part(name)}"))
     except ApiError as error:
@@ -173,7 +176,10 @@ async def _fetch_settings(client: AsyncRequests, name: str) -> dict[str, Any]:
 def make_body(
     before: Mapping[str, Any], files: Sequence[Path], profiles: Sequence[str], options: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return the settings `before`, overlaid by the flags. An empty text removes a setting. Raises click.UsageError."""
+    """Build the request body from the settings `before`, with the flags taking precedence.
+
+    An empty string removes a setting. Raises click.UsageError.
+    """
     body = {**before, **pick_given(options, ("repository_url", "repository_secret", "branch", "poll_interval"))}
     if not body.get("repository_url"):
         raise click.UsageError("--repository is required: the stack follows no repository yet")
@@ -201,7 +207,7 @@ def make_body(
         options, path="path", format="kind", variables_secret="variables_secret"
     )
     if files:
-        # As in Path, '' is the folder itself.
+        # An empty argument parses as a Path without parts, and is skipped.
         stack["files"] = [file.as_posix() for file in files if file.parts]
     if profiles:
         stack["profiles"] = list(filter(None, profiles))
@@ -213,7 +219,7 @@ def make_body(
 
 
 def _rename(options: Mapping[str, Any], **names: str) -> dict[str, Any]:
-    """Return the options that are given, by the names of their fields."""
+    """Return the options that were given, keyed by field name. `names` maps each field to its option."""
     return {field: options[option] for field, option in names.items() if options[option] is not None}
 
 
@@ -228,7 +234,10 @@ def _parse_host(url: str) -> str:
 
 
 def _overlay_variables(stack: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, dict[str, str]]:
-    """Return `variables` and `secret_variables`. A variable that is given anew leaves the other one."""
+    """Return the updated `variables` and `secret_variables`.
+
+    Setting a variable in one of them removes it from the other.
+    """
     flags = {"variables": "--variable", "secret_variables": "--secret-variable"}
     found = {field: dict(get_mapping(stack, field)) for field in flags}
     for field, flag in flags.items():
@@ -242,7 +251,10 @@ def _overlay_variables(stack: Mapping[str, Any], options: Mapping[str, Any]) -> 
 
 
 def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
-    """Print the log of the run until it ends, or only the answer. Exits 1 if the run fails."""
+    """Follow the log of the pipeline run until it ends, or with `detach`, print only the response.
+
+    Exits 1 if the run fails.
+    """
     if detach or session.output != "table":
         show(session.output, answer)
     if not detach:
@@ -256,8 +268,8 @@ def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
 
 
 def summarise_source(stack: dict[str, Any]) -> dict[str, Any]:
-    """Add the columns about its repository to a stack's row; they are null for other stacks."""
-    # Nodes of earlier versions do not report it.
+    """Add the git columns `commit` and `sync` to a stack's row. They are null for stacks that are not from git."""
+    # Older nodes do not report the source.
     source = stack.get("source")
     if source is None:
         return {**stack, "commit": None, "sync": None}
@@ -299,7 +311,10 @@ def print_source(source: Mapping[str, Any], explained_run: str | None = None) ->
 
 
 def roll_back_to_commit(session: Session, name: str, commit: str | None, deploy: int | None, *, detach: bool) -> None:
-    """Deploy an earlier commit again, by default the previous one. `deploy`: the one that the user has named."""
+    """Redeploy an earlier commit, by default the previous one.
+
+    `deploy` is the deploy number that the user specified, if any.
+    """
     body = {key: value for key, value in (("commit", commit), ("deploy", deploy)) if value}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
     _report(replace(session, namespace=name), print_warnings(session.output, answer), detach=detach)

@@ -1,4 +1,4 @@
-"""``hivemind stack previews …``"""
+"""The ``hivemind stack previews`` commands, which manage preview environments for pull requests."""
 
 from __future__ import annotations
 
@@ -72,8 +72,8 @@ def enable(session: Session, name: str, **options: Any) -> None:
 
 
 def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings `before` with the given options. An empty text removes a setting."""
-    # Here, so that other commands do not load the model.
+    """Return the preview settings `before` with the given options applied. An empty string removes a setting."""
+    # Imported lazily, so that other commands do not load the model.
     import msgspec
 
     from consensus.model.preview import DEFAULT_QUOTAS
@@ -122,6 +122,9 @@ def _fetch_settings(session: Session, name: str) -> dict[str, Any]:
 
 
 def _save(session: Session, name: str, settings: dict[str, Any], wanted: dict[str, Any] | None) -> None:
-    """Write the pipeline, not the stack's source, which would deploy the stack and so undo a rollback."""
+    """Save the preview settings in the stack's pipeline.
+
+    Updating the stack's source instead would deploy the stack, and so undo a rollback.
+    """
     body = {**settings, "stack_config": {**settings["stack_config"], "previews": wanted}}
     replace(session, namespace=name).ask(lambda client: client.put(f"/cicd/pipelines/{path_part(name)}", body))

@@ -1,4 +1,4 @@
-"""``hivemind rollback``: undoes the last change of a stack, or rolls back a single app."""
+"""The ``hivemind rollback`` command, which undoes the last change to a stack, or rolls back a single app."""
 
 from __future__ import annotations
 
@@ -55,14 +55,18 @@ def rollback(
     elif dry_run:
         raise click.UsageError(f"--dry-run is for stacks, but {name!r} is an app; add --stack for a stack of that name")
     else:
-        # Imported here, because the flags of `app update` take long.
+        # Imported lazily, because the flags of `app update` are slow to import.
         from hivemind.cli.commands.apps.update import roll_back_app
 
         roll_back_app(session, name, to, detach=detach, timeout_s=timeout)
 
 
 def _means_app(session: Session, name: str) -> bool:
-    """Return whether `name` is an app, as it always was before stacks had this command, or is no stack either."""
+    """Return whether `name` should be treated as an app rather than a stack.
+
+    It is an app unless only a stack has that name. Apps take precedence because this command was originally only for
+    apps.
+    """
     if name == ".":
         return False
     if "/" in name or not _exists(session, f"/stacks/{path_part(name)}"):
@@ -73,7 +77,10 @@ def _means_app(session: Session, name: str) -> bool:
 
 
 def _exists(session: Session, path: str) -> bool:
-    """A name that several namespaces have counts as existing, so that the command for it explains the choice."""
+    """Return whether the resource at `path` exists.
+
+    A name that is ambiguous across namespaces counts as existing, so that the app's command reports the ambiguity.
+    """
     try:
         session.ask(lambda client: client.get(path))
     except ApiError as error:
@@ -97,7 +104,7 @@ def _undo(
 
     is_shown = False
     if to is None and not dry_run and may_ask(yes=yes) and (plan := post(dry_run=True))["skips"]:
-        # The user may have meant the newest change, which a rollback keeps.
+        # Confirm first, because the user may have meant the newest change, which a rollback keeps.
         _print_plan(plan)
         click.confirm("Continue?", abort=True, err=True)
         is_shown = True

@@ -1,4 +1,4 @@
-"""``hivemind stack run`` and ``hivemind compose run``: a command in a new container of a service."""
+"""The ``hivemind stack run`` and ``compose run`` commands, which run a one-off container of a service."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def compose_run(
     from hivemind.watching.events import print_event
 
     flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
-    flags.make_app({})  # Mistakes in the flags must be found before anything is built or started.
+    flags.make_app({})  # Validate the flags before anything is built or started.
     interactive = flags.interactive or flags.has_terminal or _has_input()
     if remove_orphans:
         warn("--remove-orphans is ignored: only a deploy deletes services")
@@ -84,7 +84,7 @@ def compose_run(
         print_remark(f"note: there is no compose file here, so this runs {flags.service} as it is deployed")
         sys.exit(_start(own, flags.make_app(_fetch_deployed(own, flags.service)), flags, interactive=interactive))
 
-    # Standard output is the command's alone.
+    # Reserve standard output for the container's command.
     with redirect_stdout(sys.stderr):
         project, _ = read_project(name, files, profiles, env_files, session, report=print_event, target=flags.service)
         own, choices = (
@@ -150,7 +150,7 @@ def _start(
     interactive: bool,
     image_defaults: tuple[Sequence[str], Sequence[str]] = ((), ()),
 ) -> int:
-    """Run the app, and return the exit code. `image_defaults`: the entrypoint and the command of its image."""
+    """Run the one-off app, and return its exit code. `image_defaults` is the entrypoint and command of its image."""
     from hivemind.cli.commands.apps.run_once import run_once
 
     body = {**app, "namespace": session.namespace}
@@ -161,13 +161,16 @@ def _start(
         return 0
     terminal = flags.has_terminal
     if (interactive or terminal) and "entrypoint" not in body:
-        # The command then runs beside the container's own, so the engine does not add what the image has.
+        # An interactive command runs by exec, where the engine does not apply the image's entrypoint and command.
         body |= {"entrypoint": list(image_defaults[0]), "args": body.get("args") or list(image_defaults[1])}
     return run_once(session, body, interactive=interactive or terminal, terminal=terminal)
 
 
 def _has_input() -> bool:
-    """Return whether a file or a pipe has data for the command. CI jobs often have an open pipe that stays empty."""
+    """Return whether standard input is a file or pipe with data waiting.
+
+    Being a pipe is not enough, because CI jobs often have an open pipe that stays empty.
+    """
     try:
         descriptor = sys.stdin.fileno()
         if sys.platform == "win32" or os.isatty(descriptor):

@@ -1,4 +1,4 @@
-"""The flags of ``docker compose run``, and the app that they make of a service."""
+"""The flags of ``docker compose run``, and how they turn a service's spec into a one-off app."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ RUN_OPTIONS = combine_options(
 
 
 class RunFlags(Struct, frozen=True, kw_only=True):
-    """The values of `RUN_OPTIONS`."""
+    """The parsed values of the `docker compose run` flags in `RUN_OPTIONS`."""
 
     service: str
     command: Sequence[str]
@@ -84,7 +84,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
         return not self.no_tty and sys.stdin.isatty() and sys.stdout.isatty()
 
     def make_app(self, spec: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the body of the one-off app for the service with `spec`. Raises click.UsageError."""
+        """Return the request body for a one-off app based on the service's `spec`. Raises click.UsageError."""
         from consensus.model.workload import WorkloadSpec
         from hivemind.cli.commands.apps.run_once import make_name
 
@@ -114,7 +114,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
         return body
 
     def _set_mounts(self, body: dict[str, Any]) -> None:
-        """Add the mounts of the flags, each in place of what the service has at its path."""
+        """Add the mounts from the flags. Each replaces any mount that the service has at the same path."""
 
         def find_path(mount: Mapping[str, Any] | str) -> str:
             return (mount if isinstance(mount, str) else str(mount["mount_path"])).rstrip("/")
@@ -128,7 +128,10 @@ class RunFlags(Struct, frozen=True, kw_only=True):
             ]
 
     def _set_command(self, body: dict[str, Any]) -> None:
-        """Leave only `entrypoint` and `args`, which are Docker's entrypoint and command."""
+        """Apply the command flags, and normalize the result to `entrypoint` and `args`.
+
+        These two fields correspond to Docker's entrypoint and command.
+        """
         command = body.pop("command", None)
         if "entrypoint" in body and command is not None:
             body["args"] = [*command, *body.get("args", ())]

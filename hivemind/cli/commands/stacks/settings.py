@@ -1,4 +1,4 @@
-"""Sends a change of a stack's settings, and waits for its deploy."""
+"""Shared helpers for CLI commands that change a stack's settings and wait for the resulting deploy."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ def fetch_settings(session: Session, stack: str) -> dict[str, Any]:
 
 
 def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *, detach: bool, timeout: float) -> None:
-    """Exits unless the deploy succeeds. Without `detach`, an unfinished deploy of the stack is awaited first."""
+    """Submit changes to a stack's settings, and exit with an error if the resulting deploy fails.
+
+    Unless `detach` is set, a deploy that is already in progress is awaited first, and so is the new deploy.
+    """
     path, body = f"/stacks/{path_part(stack)}/settings", {**changes, "timeout": timeout}
 
     def send() -> dict[str, Any]:
@@ -60,7 +63,7 @@ def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *,
 
 
 def _wait_for_open_deploy(session: Session, stack: str, timeout_s: float) -> bool:
-    """Return whether the stack had one."""
+    """Wait for the stack's deploy in progress, if any. Return whether there was one."""
     from hivemind.watching.stack_progress import exit_on_failure, follow_deploy
 
     try:

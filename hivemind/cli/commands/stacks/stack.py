@@ -1,4 +1,4 @@
-"""``hivemind stack …``."""
+"""The ``hivemind stack`` commands, which deploy, inspect, stop and delete Compose projects."""
 
 from __future__ import annotations
 
@@ -68,7 +68,10 @@ _APP_COLUMNS = {
 
 
 def _summarise(row: dict[str, Any]) -> dict[str, Any]:
-    """Services that were rolled back run, but the stack is not what was asked for."""
+    """Add the summary status, problem and git columns to a stack's row.
+
+    A running stack may still have a problem: services that were rolled back run, but not in the requested version.
+    """
     if summary := row.get("summary"):
         status, text = describe_summary(summary)
         return {**git.summarise_source(row), "status": status, "problem": None if summary["tone"] == "good" else text}
@@ -90,7 +93,7 @@ def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Itera
 
 
 def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
-    """Yield the differences from the stack's files and settings that its summary and its drift do not show."""
+    """Yield the unapplied and manual changes of a stack that its summary and its git drift do not already show."""
     # The summary's message names the first one, but its headline does not.
     is_brief = has_root_cause(row.get("summary") or {})
     failed = () if cause is None else (cause.service, *cause.blocked, *cause.also_failed)
@@ -179,7 +182,7 @@ _add_project_options = combine_options(_OPTIONS)
 )
 @click.option("--detach", "-d", is_flag=True, help="Do not wait. Without --atomic, apply all changes at once.")
 @deploys.add_atomic_option
-# The cluster has the logins for all nodes.
+# Accepted and ignored, because the cluster already shares registry credentials with all nodes.
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False)
 @deploys.make_timeout_option()
 @git.add_source_options

@@ -3,10 +3,10 @@
 backup_schedule.py  ``hivemind volume backup-schedule …``
 copies.py           ``hivemind volume update`` and ``volume promote``
 database.py         ``hivemind database …``
-files.py            volume backups as files
-losses.py           shows what a command is about to lose, and prompts for confirmation
-kept_copies.py      ``hivemind volume kept …``
+files.py            reads and writes volume backups as local files
+losses.py           shows which data a command would discard, and prompts for confirmation
+kept_copies.py      ``hivemind volume kept …``: retained copies of volume data
 move.py             ``hivemind volume move``
-requests.py         requests that copy the data of volumes
+requests.py         sends the long-running API requests that copy volume data
 volume.py           ``hivemind volume …``
 """

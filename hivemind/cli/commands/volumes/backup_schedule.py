@@ -1,4 +1,4 @@
-"""``hivemind volume backup-schedule …``."""
+"""The ``hivemind volume backup-schedule`` commands, which manage scheduled volume backups and restore them."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ add_target_options = combine_options(_TARGET_OPTIONS)
 
 
 def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
-    """Apply the flags to `body`, and return it. Raises click.UsageError for flags that exclude each other."""
+    """Apply the flags to `body`, and return it. Raises click.UsageError for mutually exclusive flags."""
     body |= pick_given(options, _PLAIN)
     merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
     _apply_dump_flags(body, options)
@@ -121,7 +121,7 @@ def apply_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[st
 
 
 def _apply_dump_flags(body: dict[str, Any], options: dict[str, Any]) -> None:
-    """A preset takes the place of earlier commands, and commands take the place of an earlier preset."""
+    """Apply the dump flags to `body`. A preset replaces earlier custom commands, and vice versa."""
     flags = {"app": "app", "preset": "dump", "command": "dump_command", "restore_command": "restore_command"}
     given = {field: options[flag] for field, flag in flags.items() if options[flag] is not None}
     if not given:
@@ -213,7 +213,10 @@ def run(session: Session, name: str, wait: bool) -> None:
 
 
 async def _start_backup(client: AsyncRequests, path: str) -> Any:
-    """Start a backup, after the schedule's first one. That starts automatically, and must not fail a user's script."""
+    """Start a backup, waiting first if the schedule's initial backup is still running.
+
+    The initial backup starts automatically, and the conflict with it must not fail a user's script.
+    """
     from hivemind.client import ApiError
     from hivemind.watching.polling import look_until
 
@@ -249,7 +252,10 @@ def verify(session: Session, name: str) -> None:
 
 
 async def _wait_for_result(client: AsyncRequests, path: str, field: str, number: int, noun: str) -> dict[str, Any]:
-    """Return the schedule's result in `field` once run `number` has ended. Raises ClickException if it has failed."""
+    """Wait until run `number` has ended, and return its result from the schedule's `field`.
+
+    Raises ClickException if the run failed.
+    """
     from hivemind.watching.polling import look_until
 
     result: dict[str, Any] = {}
@@ -326,7 +332,7 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
         body: dict[str, Any] = {"schedule": session.add_namespace(name), "backup": backup, "node": node}
         preview = await announce_loss(client, target, "Restore it?", yes=yes, first="", **body)
-        # The schedule may make a newer backup while the question waits.
+        # Pin the backup that the user approved, because the schedule may have made a newer one during the prompt.
         body["backup"] = backup or preview.get("source")
         if preview.get("is_kept") and may_ask(yes=yes):
             body["require_undo"] = True

@@ -1,4 +1,4 @@
-"""``hivemind volume update`` and ``volume promote``, and the flags for the copies of volumes."""
+"""The ``hivemind volume update`` and ``volume promote`` commands, and the flags for volume replication."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     if not yes:
         question = "Promote the newest replica?" if node is None else f"Promote the replica on node {node}?"
         click.confirm(question, abort=True, err=True)
-    # With its namespace, the name means the volume of the plan.
+    # Qualify the name with its namespace, so that it refers to the same volume as the dry run.
     path = "/volumes/" + path_part(f"{plan['namespace']}/{plan['name']}")
     former = session.ask(lambda client: client.post(f"{path}/promote", body))["former_node_id"]
     follow = f"`hivemind volume info {plan['name']} -n {plan['namespace']}` shows the result"
@@ -117,7 +117,10 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
 
 
 async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row | None:
-    """Return the volume once the order is carried out or has lapsed; None if that takes longer than `timeout_s`."""
+    """Wait until the promotion has completed or is no longer pending, and return the volume.
+
+    Returns None after `timeout_s`.
+    """
     from hivemind.watching.polling import look_until
 
     result: Row | None = None
@@ -135,7 +138,7 @@ async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row
 
 
 def _explain_failure(volume: Row | None, former: str, follow: str) -> str:
-    """Return why the volume is not on another node. None is a wait that timed out."""
+    """Explain why the volume has not moved to another node. `volume` is None if the wait timed out."""
     if volume is None:
         return f"no replica has taken over yet, and the promotion continues: {follow}"
     pending = (volume["replication"] or {}).get("pending_failover")

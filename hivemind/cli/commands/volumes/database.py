@@ -1,4 +1,4 @@
-"""``hivemind database …``."""
+"""The ``hivemind database`` commands, which inspect, restore and upgrade managed PostgreSQL databases."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _COLUMNS = {
     "ARCHIVE": "archive",
 }
 _START_S = 900.0
-"""How long the commands wait for a server to start. That of a copy or a restore may have WAL to replay."""
+"""How long the commands wait for a database server to start. A restored server may have WAL to replay."""
 _FIRST_START_S = 60.0
 _STAGES = {
     "checking": "rehearsing the upgrade on a snapshot",
@@ -81,17 +81,18 @@ def info(session: Session, name: str, show_url: bool) -> None:
         if row["archives"]:
             try:
                 path, params = f"/databases/{path_part(name)}/restore-ranges", {"namespace": row["namespace"]}
-                # A node may have to list the whole target for them.
+                # Use a long timeout, because a node may have to list the whole backup target.
                 found = (await client.request("GET", path, params=params, timeout_s=_START_S)).data
             except ApiError as error:
-                # The rest matters most while the database's node is away.
+                # Still show the other details, which matter most while the database's node is unreachable.
                 found["problems"] = [error.message]
         return {**row, "ranges": found["ranges"], "problems": found["problems"]}
 
     try:
         row = session.ask(read)
     except ApiError as error:
-        # An added PostgreSQL may have `database: off`, and its replication needs a permission of its own.
+        # A PostgreSQL from `database add` may have `database: off`, and reading its replication status needs a separate
+        # permission.
         if login is None or error.status not in (403, 404):
             raise
         show_login(session, login)
@@ -134,12 +135,12 @@ def _explain_no_archives(session: Session, database: Row) -> str:
 
 
 def _format_second(text: str) -> str:
-    """Return a time of the API as --to takes it."""
+    """Format an API timestamp to the second, in the form that --to accepts."""
     return f"{datetime.fromisoformat(text).astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -> datetime | None:
-    """Return the time in UTC, and None for the latest. One without a zone is in that of this machine."""
+    """Parse --to into a UTC time, or None for `latest`. A time without a zone is in this machine's time zone."""
     if text == "latest":
         return None
     try:
@@ -150,7 +151,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -
 
 
 def _find_own(session: Session, name: str) -> tuple[Session, Row]:
-    """Return a database that the user means to change, and a session for its namespace."""
+    """Look up the database that the user wants to change. Return a session for its namespace, and its row."""
     path = f"/databases/{path_part(name)}"
     row = session.ask(lambda client: change_own(client, path, lambda: client.get(path)))
     return replace(session, namespace=row["namespace"]), row
@@ -168,18 +169,21 @@ def _wait_for_server(session: Session, name: str) -> None:
 
 
 async def _wait_for_first_start(client: Client, name: str) -> None:
-    """Wait until the server has reported its volume. A deploy returns before `initdb` ends."""
+    """Wait until the database server has reported its volume. A deploy returns before `initdb` finishes."""
     from hivemind.watching.polling import look_until
 
     async def look() -> bool:
         return (await client.get(f"/databases/{path_part(name)}"))["volume"] is not None
 
-    # After that, the restore is refused with the reason.
+    # After a timeout, continue anyway: the API then rejects the restore with the reason.
     await look_until(look, _FIRST_START_S)
 
 
 def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
-    """Wait for the app `before` to run with its other data, print `answer`, and name what its file now lacks."""
+    """Wait for the database to restart with its replaced data, and print `answer`.
+
+    Also print the lines of the user's app file that must be updated. `before` is the app from before the replacement.
+    """
     after = _fetch_app(session, before["name"])
     lines = [] if after["image"] == before["image"] else [f"image: {after['image']}"]
     paths = {(mount["name"], mount["mount_path"]) for mount in before["volumes"]}
@@ -192,7 +196,7 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
         _wait_for_server(session, before["name"])
         show(session.output, answer)
     finally:
-        # The app has changed even if it does not start.
+        # Print this even if the app does not start, because its spec has changed.
         if lines:
             print_remark(f"If a file describes {before['name']}, change these lines in it before the next deploy:")
             click.echo("\n".join(f"  {escape_controls(line)}" for line in lines), err=True)
@@ -248,7 +252,7 @@ def restore(
         "new_name": new_name,
         "schedule": schedule,
     }
-    # Servers of earlier versions refuse these fields.
+    # Send these fields only if set, because older servers reject them.
     body |= {key: value for key, value in (("history", history), ("node", node)) if value is not None}
     if to is not None:
         print_remark(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
@@ -260,7 +264,7 @@ def restore(
             show(session.output, plan)
             return
         if plan.get("history"):
-            # The choice could change while the question waits.
+            # Pin the history that the user approves, because the default could change during the prompt.
             body["history"] = plan["history"]
         print_remark(escape_controls(plan["message"]))
         confirm("Replace the data?", yes=yes)
@@ -327,7 +331,10 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
 
 
 def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, warned: set[str]) -> Row:
-    """Return the result of an upgrade or a check, or exit if it has failed. `warned` has the printed warnings."""
+    """Wait for an upgrade or its check, and return the result. Exits if it fails.
+
+    `warned` collects the warnings that were already printed.
+    """
     name, argument = row["name"], session.qualify(row["name"])
     with explain_interrupt(
         f"The {what} continues: `hivemind database info {argument}` shows it, and `hivemind database upgrade"
@@ -346,7 +353,10 @@ def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, wa
 
 
 async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: set[str]) -> Row:
-    """Print each stage and each warning of an upgrade, and return it at its end. Raises click.ClickException."""
+    """Print each stage and warning of an upgrade, and return its final state.
+
+    Raises click.ClickException if another upgrade has replaced it.
+    """
     from hivemind.watching.polling import look_until
 
     seen: Row = {}
@@ -359,7 +369,7 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
                 raise click.ClickException(
                     f"another upgrade of {name} has started, so the result of this one is no longer available"
                 )
-            return False  # This node has not applied its beginning yet.
+            return False  # This node has not applied the start of the upgrade yet.
         for text in found.get("warnings", ()):
             if text not in warned:
                 warned.add(text)

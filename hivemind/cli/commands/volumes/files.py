@@ -1,4 +1,7 @@
-"""Volume backups as files. They are encrypted here, so that the cluster never sees the passphrase."""
+"""Downloads volume backups to local files, and restores volumes from them.
+
+Encryption happens on this machine, so that the cluster never sees the passphrase.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from runtime.volumes.sealing import MAGIC, PIECE_BYTES, KeyUnavailable, SealBrok
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 _TAIL_BYTES = 16 * 1024
-"""The end of a broken archive, which may have the reason."""
+"""How much of the end of a download to keep, because a failed archive may end with the error message."""
 
 
 async def write_backup(
@@ -30,11 +33,12 @@ async def write_backup(
     passphrase: bytes | None,
     check: Callable[[IO[bytes]], object] | None = None,
 ) -> int:
-    """Replace `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
+    """Download a backup, verify its checksum, and atomically replace `file` with it. Return its size in bytes.
 
-    `check` reads the backup to its end, and raises ArchiveError. By default it expects an archive of files.
+    On any failure, `file` is left unchanged. `check` must read the backup to its end, and raise ArchiveError if it is
+    damaged. The default check expects an archive of files.
 
-    Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
+    Raises ClientError, OSError, or click.ClickException if the response is not a complete archive.
     """
     try:
         sealer = None if passphrase is None else Sealer(passphrase)
@@ -56,7 +60,7 @@ async def write_backup(
         damage, result = None, None
         try:
             async with archive as pieces, aclosing(written(pieces)) as passed:
-                # HTTP does not always tell: a proxy may end a broken answer like a whole one.
+                # Verify the data, because a proxy may end a truncated response as if it were complete.
                 try:
                     result = await trio.to_thread.run_sync(
                         check or check_archive, cast(IO[bytes], ThreadReader(passed))
@@ -102,7 +106,10 @@ async def restore_from(
 
 
 def _find_passphrase(source: BinaryIO, passphrases: Sequence[bytes], file: Path) -> bytes:
-    """Return the first that opens the start of the archive, or else any, which then fails with the reason."""
+    """Return the first passphrase that decrypts the start of the archive.
+
+    If none does, return the first one anyway, so that using it fails with the proper error.
+    """
     for passphrase in passphrases:
         with suppress(click.ClickException):
             next(_unseal(source, passphrase, file), b"")

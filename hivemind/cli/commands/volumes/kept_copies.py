@@ -1,4 +1,4 @@
-"""``hivemind volume kept …``."""
+"""The ``hivemind volume kept`` commands, which manage retained copies of former volume data."""
 
 from __future__ import annotations
 

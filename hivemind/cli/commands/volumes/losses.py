@@ -23,12 +23,12 @@ accept_yes = click.option(
 
 
 def may_ask(*, yes: bool) -> bool:
-    """Return whether a person is there to see a question, and to answer it."""
+    """Return whether to prompt: the session is interactive, and --yes was not given."""
     return not yes and sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Ask if a person is there. Raises click.Abort."""
+    """Prompt for confirmation if `may_ask` allows it. Raises click.Abort if the user declines."""
     if may_ask(yes=yes):
         click.confirm(question, abort=True, err=True)
 
@@ -67,10 +67,13 @@ def _list_volumes(session: Session, namespaces: Sequence[str]) -> set[str]:
 async def announce_loss(
     client: AsyncRequests, name: str, question: str, *, yes: bool, first: str = "", **order: str | None
 ) -> dict[str, Any]:
-    """Say what `order` does to the data of a volume, after the sentence `first`, and ask `question` if any is lost.
+    """Preview an operation that replaces a volume's data, and prompt with `question` if data would be lost.
 
-    Returns the answer of ``GET /volumes/{name}/replacement``; an empty one from a version without it, and if the order
-    is going to fail, since its own error says more. Raises click.Abort.
+    `order` has the query parameters that describe the operation. `first` is a sentence to print before the preview.
+
+    Returns the response of ``GET /volumes/{name}/replacement``. It is empty if the server is too old for that route, or
+    if the operation is going to fail, because the operation's own error is more informative. Raises click.Abort if the
+    user declines.
     """
     from hivemind.client import ApiError
 

@@ -1,4 +1,4 @@
-"""``hivemind volume move``."""
+"""The ``hivemind volume move`` command, which moves a volume to another node and shows the progress."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
 
 
 async def _is_in_pool(client: AsyncRequests, path: str) -> bool:
-    """Return whether the move has steps to show."""
+    """Return whether the volume is in the storage pool, in which case its move reports progress."""
     try:
         return bool((await client.get(path)).get("in_pool"))
     except ApiError as error:
         if error.status != 403:
             raise
-        return False  # A user may have the permission to move, and not to read.
+        return False  # A user may have permission to move a volume but not to read it.
 
 
 async def _move(client: Client, path: str, node: str) -> Any:
@@ -64,7 +64,7 @@ async def _move(client: Client, path: str, node: str) -> Any:
         try:
             answer = await copy_data(client, f"{path}/move", {"node": node})
         except ClientError as error:
-            refusal = error  # Raised here, it would be part of a group.
+            refusal = error  # Raising it inside the nursery would wrap it in an exception group.
         nursery.cancel_scope.cancel()
     if refusal is not None:
         raise refusal
@@ -84,7 +84,7 @@ async def _show_progress(client: Client, path: str) -> None:
         try:
             volume = await client.get(path)
         except ClientError:
-            return True  # The request of the move fails, too, or else tells its result.
+            return True  # Stop polling. The move request itself will report the result or the error.
         line = _describe_move(volume)
         if line and not shown:
             where = f"{volume['name']} -n {volume['namespace']}"
@@ -99,7 +99,7 @@ async def _show_progress(client: Client, path: str) -> None:
 
 
 def _describe_move(volume: Row) -> str:
-    """Return the present step of the volume's move; "" if it has none."""
+    """Describe the current step of the volume's move, or return "" if it is not moving."""
     replication = volume.get("replication") or {}
     ongoing = replication.get("move")
     if ongoing is None:

@@ -1,4 +1,4 @@
-"""Requests that copy the data of volumes. Their answer comes when all of it is copied."""
+"""Helpers for long-running API requests that copy volume data, and respond only when the copy is complete."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _TIMEOUT_S = 7 * 86400.0
-"""In place of the client's 30 s, in which few volumes are copied. If the server fails, the connection breaks."""
+"""The request timeout, which replaces the client's default of 30 s.
+
+Few volumes can be copied in 30 s. A long timeout is safe, because the connection breaks if the server fails.
+"""
 
 
 def add_backup_options(command: Any) -> Any:
-    """Add the options of a backup to a file."""
+    """Add the compression and passphrase options for writing a backup to a file."""
     compression = click.option(
         "--compression",
         type=click.Choice(["zstd", "gzip"]),
@@ -35,5 +38,5 @@ def add_backup_options(command: Any) -> Any:
 
 
 async def copy_data(client: AsyncRequests, path: str, body: Any) -> Any:
-    """POST `body`, and return the answer's data. Raises ApiError and ServerUnreachable."""
+    """POST `body` with the long timeout, and return the response's data. Raises ApiError or ServerUnreachable."""
     return (await client.request("POST", path, body=body, timeout_s=_TIMEOUT_S)).data

@@ -1,4 +1,4 @@
-"""``hivemind volume …``."""
+"""The ``hivemind volume`` commands, which create, list, delete, back up, restore and snapshot volumes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _LONGEST_STOP_S, _PAUSE_S = 30.0, 0.5
-"""How long `delete` waits for containers that stop."""
+"""How long `delete` waits for stopping containers, and how often it retries."""
 _COLUMNS = {
     "NAME": "name",
     "TYPE": "type",
@@ -50,7 +50,7 @@ _COLUMNS = {
     "DATA": "status",
 }
 _OF_COPIES = {"COPIES": "ready", "LAG": "lag"}
-"""The columns that are there only if a volume has copies."""
+"""The columns that are shown only if a volume is replicated."""
 
 
 @click.group()
@@ -66,7 +66,10 @@ volume.add_command(update)
 
 
 def _choose_columns(usage: bool = False) -> dict[str, str]:
-    """Return the columns. In a pipe the limit keeps the header SIZE, which scripts may look for."""
+    """Return the table columns for volumes.
+
+    When the output is piped, the limit column keeps the header SIZE, because scripts may depend on it.
+    """
     if not (usage or sys.stdout.isatty()):
         return _COLUMNS
     sizes = {"USED": "bytes", "LIMIT": "size"} if usage else {"LIMIT": "size"}
@@ -77,7 +80,11 @@ def _choose_columns(usage: bool = False) -> dict[str, str]:
 
 
 def _choose_list_columns(usage: bool) -> dict[str, str]:
-    """Return the columns of `ls`. Those of copies are last in a pipe; a narrow terminal would leave them out there."""
+    """Return the columns of `ls`.
+
+    The replication columns come last when the output is piped. On a terminal they come earlier, because a narrow
+    terminal drops the last columns.
+    """
     columns = _choose_columns(usage)
     if not sys.stdout.isatty():
         return columns | _OF_COPIES
@@ -115,7 +122,10 @@ def ls(session: Session, usage: bool) -> Sequence[Row]:
 
 
 async def _fetch_usage(client: AsyncRequests, row: Row) -> int | None:
-    """Return the bytes in a volume; None if it has no data on a node, or, with a warning, if that cannot tell."""
+    """Return the size of a volume's data in bytes.
+
+    Returns None if the volume has no data on a node. Also returns None, with a warning, if the size cannot be measured.
+    """
     if row["type"] != "local" or row["node_id"] is None or row.get("status") == "empty":
         return None
     try:
@@ -186,7 +196,8 @@ def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> Non
             except ApiError as error:
                 if error.status != 409 or time.monotonic() > end_s:
                     raise
-                # The last user may have ended since the refusal, so a volume without users gets one more attempt.
+                # The last container may have stopped since the request was rejected, so a volume without users gets one
+                # more attempt.
                 users = (await client.get(path))["used_by"]
                 if not (users or had_users) or await _has_app(client, users):
                     raise
@@ -197,7 +208,7 @@ def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> Non
 
 
 async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
-    """Ask before a volume with data is deleted. Raises click.Abort."""
+    """Prompt before deleting a volume that has data. Raises click.Abort if the user declines."""
     try:
         row = await client.get(path)
     except ApiError as error:
@@ -212,7 +223,10 @@ async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
 
 
 async def _has_app(client: AsyncRequests, containers: Sequence[str]) -> bool:
-    """Return whether the app of any of the containers still exists. After ``rm web``, its containers only stop."""
+    """Return whether the app of any of the containers still exists.
+
+    After ``rm web``, the app is gone and its containers are only stopping.
+    """
     for container in containers:
         try:
             found = await client.get(f"/containers/{path_part(container)}")
